@@ -198,6 +198,7 @@ func (r *faultRun) inject(s operator.Step, victims []*managedNode, confined bool
 func starve(nodes []*managedNode, pause time.Duration) (hits func() int, undo func()) {
 	var all []*testnet.Starvation
 	for _, n := range nodes {
+		n.starvations.Add(1)
 		all = append(all, n.sys.Machine.Host.Starve(pause))
 	}
 	hits = func() (sum int) {
@@ -207,8 +208,9 @@ func starve(nodes []*managedNode, pause time.Duration) (hits func() int, undo fu
 		return sum
 	}
 	return hits, func() {
-		for _, s := range all {
+		for i, s := range all {
 			s.End()
+			nodes[i].starvations.Add(-1)
 		}
 	}
 }

@@ -101,10 +101,7 @@ type effect func(f *feature, model *operator.Register, now string) operator.Valu
 // skipped, the key may also be unchanged.
 func (r *faultRun) rewrite(s operator.Step, features []*feature, res result, e effect) {
 	for _, f := range features {
-		f.inScope = true
-		if f.rewritten != nil {
-			f.rewritten()
-		}
+		f.enterScope()
 		for key, model := range f.model {
 			name := regexp.QuoteMeta(f.prefix+key) + `\b`
 			if f.record == pushRecord {
@@ -287,6 +284,9 @@ func (r *faultRun) restoreCluster(s operator.Step) (skipped string) {
 func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 	features, _ := r.scope(s, true)
 	at, keyspace := r.operatorAt(s), features[0].keyspace
+	for _, f := range features {
+		f.enterScope()
+	}
 	if res := r.attempt(at, "keyspace", "rm", keyspace); res.code != codeNotFound { // a repetition may find it removed
 		r.require(res)
 	}
@@ -302,7 +302,7 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 	}
 	r.require(res)
 	for _, f := range features {
-		f.inScope = true
+		f.enterScope()
 		r.cover(f.name, s)
 	}
 	r.saved, r.mistake = nil, nil // the history is gone

@@ -73,19 +73,20 @@ type faultRun struct {
 
 	features        []*feature
 	hosts           map[*managedNode]*host
+	services        map[*managedNode]services
 	serial          int // of the features' latest write
 	lastFailedWrite time.Time
 	unverified      []operator.Step // the steps that the next check of the features judges
 	saved           *savePoint      // nil if there is none, or the history no longer reaches it
 	mistake         *mistake        // nil if there is none to undo
-	removed         bool            // a keyspace is removed, so a delete would have no effect
+	removed         bool            // a keyspace is removed, and not restored yet
 	historyAtRisk   bool            // the history may have a gap after the save point
 	clockWasWrong   bool
 }
 
 // runFaultPlan is like runPlan, for a fault plan.
 func runFaultPlan(t *testing.T, plan operator.Plan) *operatorRun {
-	r := &faultRun{dir: t.TempDir(), hosts: make(map[*managedNode]*host)}
+	r := &faultRun{dir: t.TempDir(), hosts: make(map[*managedNode]*host), services: make(map[*managedNode]services)}
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		r.operatorRun = newOperatorRun(t, c, plan)
 		r.onAddNode, r.pairs = r.equip, make(operator.Coverage)

@@ -68,6 +68,8 @@ func (n *managedNode) Full() bool {
 
 func (n *managedNode) DiskHung() bool { return n.process.Load().machine.Disk.Hung() }
 
+func (n *managedNode) Starved() bool { return n.starvations.Load() > 0 }
+
 func (n *managedNode) Leaving() bool { return n.leaving.Load() }
 
 func (n *managedNode) Skewed() bool { return time.Until(n.process.Load().machine.Now()) != 0 }

@@ -21,6 +21,8 @@ const (
 	catchUpTime = 3 * time.Second
 	// featureTimeout is how long a feature may take to recover. "files sync" retries within a minute.
 	featureTimeout = 90 * time.Second
+	// checkTimeout bounds one check of a feature. An endpoint may wait for 7 s before it explains an error.
+	checkTimeout = 15 * time.Second
 	// failedWriteLifetime bounds how long a node keeps trying a write whose client has given up.
 	failedWriteLifetime = 30 * time.Second
 )
@@ -59,11 +61,16 @@ func (r *faultRun) verifyUnlessFaulty() bool {
 // A wrongValue is an answer that a feature's model does not allow.
 type wrongValue struct{ error }
 
-// awaitFeature repeats a check until it passes. If an error lasts, the operator follows its advice.
+// awaitFeature repeats a check until it passes. If an error lasts, the operator follows its advice,
+// which must cure it. That does not excuse a command that has left the feature broken.
 func (r *faultRun) awaitFeature(f *feature, check func(context.Context) error) {
-	err := poll(featureTimeout, check)
+	err, brokenByCommand := poll(featureTimeout, checkTimeout, check), f.inScope
 	if err != nil && r.followError(r.contact(), err.Error()) {
-		err = poll(featureTimeout, check)
+		if after := poll(featureTimeout, checkTimeout, check); after != nil {
+			err = fmt.Errorf("%w, after following the advice in: %v", after, err)
+		} else if !brokenByCommand {
+			err = nil
+		}
 	}
 	if err == nil {
 		return

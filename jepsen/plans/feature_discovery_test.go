@@ -15,23 +15,29 @@ import (
 
 const discoveryFeature = "dns"
 
-// discovery runs the service "web" on every host, and keeps stopping and starting it. DNS must
-// return no dead instance, and every live one whose agent it can hear from.
+// discovery runs two instances of the service "web" on every host, and keeps replacing one by the
+// other. DNS must return no dead instance, and every live one whose agent it can hear from.
 func (r *faultRun) discovery() *feature {
 	return &feature{
 		name: discoveryFeature,
-		act:  func(_ context.Context, h *host) { h.web.setUp(!h.web.isUp()) },
+		act: func(_ context.Context, h *host) {
+			for _, web := range h.web {
+				web.setRunning(!web.isRunning())
+			}
+		},
 		judge: func(ctx context.Context, at *host, connected []*managedNode) error {
 			ports, err := r.lookUp(ctx, at.node, "web")
 			if err != nil {
 				return err
 			}
 			for n, h := range r.hosts {
-				switch i := slices.Index(ports, h.web.port); {
-				case h.web.isUp() && i >= 0:
-					ports = slices.Delete(ports, i, i+1)
-				case h.web.isUp() && slices.Contains(connected, n):
-					return fmt.Errorf("DNS lacks the healthy instance on %s", n)
+				for _, web := range h.web {
+					switch i := slices.Index(ports, web.port); {
+					case web.isRunning() && i >= 0:
+						ports = slices.Delete(ports, i, i+1)
+					case web.isRunning() && slices.Contains(connected, n):
+						return fmt.Errorf("DNS lacks the healthy instance on %s", n)
+					}
 				}
 			}
 			if len(ports) > 0 {

@@ -37,8 +37,9 @@ func (r *faultRun) endpointFeatures() []*feature {
 	locks := r.redisKeys("redis-locks", stateSpace)
 	locks.record = lockRecord
 	locks.put = func(ctx context.Context, n *managedNode, key, value string) error { // hands the lock to a new holder
+		const year = 365 * 24 * 3600 // a server that restarts with a fast clock may shorten a TTL by the clock's error
 		key = locks.prefix + key
-		_, err := r.askRedis(ctx, n, stateSpace, "MULTI", "DEL "+key, fmt.Sprintf("SET %s %s NX EX %.0f", key, value, longTTL.Seconds()), "EXEC")
+		_, err := r.askRedis(ctx, n, stateSpace, "MULTI", "DEL "+key, fmt.Sprintf("SET %s %s NX EX %d", key, value, year), "EXEC")
 		return err
 	}
 	return []*feature{

@@ -77,11 +77,11 @@ func (r *faultRun) syncFiles(ctx context.Context, h *host) {
 		Reload: func(_ context.Context, dir string) error {
 			text, err := readSite(dir)
 			broken, slow := strings.Contains(text, string(operator.Broken)), strings.Contains(text, string(operator.Slow))
-			h.site.setUp(!broken && !slow)
+			h.site.setRunning(!broken && !slow)
 			if slow {
 				restarts.Go(func() {
 					time.Sleep(restartTime)
-					h.site.setUp(true)
+					h.site.setRunning(true)
 				})
 			}
 			return err

@@ -27,13 +27,13 @@ const (
 
 // A host is what runs on a machine beside its agent. It outlives restarts of the agent.
 type host struct {
-	node      *managedNode
-	conn      *client.Client
-	addr      string // of the agent's API
-	dir       string // receives the pushed files
-	web, site *service
-	members   *client.Membership // nil unless the plan has the feature "owners"
-	stop      func()
+	services
+	node    *managedNode
+	conn    *client.Client
+	addr    string             // of the agent's API
+	dir     string             // receives the pushed files
+	members *client.Membership // nil unless the plan has the feature "owners"
+	stop    func()
 }
 
 // A service is a server that a health check connects to. It listens on the workstation, so that it
@@ -46,13 +46,13 @@ type service struct {
 	listener net.Listener // nil while the service is down
 }
 
-func (s *service) isUp() bool {
+func (s *service) isRunning() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.listener != nil
 }
 
-func (s *service) setUp(up bool) {
+func (s *service) setRunning(up bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -73,10 +73,36 @@ func (s *service) setUp(up bool) {
 	}
 }
 
-// servicePorts returns the ports of the services on a node's host.
-func servicePorts(n *managedNode) (web, site uint16) {
-	return uint16(10000 + n.number), uint16(20000 + n.number)
+// The services of a node's host. They move with the node to a new machine.
+type services struct {
+	web  [2]*service // the instances of "web", of which one runs at a time
+	site *service    // the server that reads the pushed files
 }
+
+func (r *faultRun) newServices(n *managedNode) services {
+	at := func(base int) *service {
+		return &service{machine: r.workstation.Machine.Host, port: uint16(base + n.number)}
+	}
+	return services{web: [2]*service{at(10000), at(11000)}, site: at(20000)}
+}
+
+func (s services) setRunning(up bool) {
+	s.web[0].setRunning(up)
+	s.web[1].setRunning(false)
+	s.site.setRunning(up)
+}
+
+const serviceDefinition = `
+service {
+  id   = %q
+  name = %q
+  port = %d
+  check {
+    tcp      = %q
+    interval = %q
+  }
+}
+`
 
 // equip gives a new node a configuration file, and the endpoints and service files that the features need.
 func (r *faultRun) equip(n *managedNode) {
@@ -86,21 +112,24 @@ func (r *faultRun) equip(n *managedNode) {
 		return
 	}
 	var definitions string
-	define := func(name string, port uint16, interval time.Duration) {
-		definitions += fmt.Sprintf("service {\nname = %q\nport = %d\ncheck {\ntcp = %q\ninterval = %q\n}\n}\n", name, port, r.workstation.Machine.Host.Addr(port), interval)
+	define := func(id, name string, s *service, interval time.Duration) {
+		definitions += fmt.Sprintf(serviceDefinition, id, name, s.port, s.machine.Addr(s.port), interval)
 	}
-	web, site := servicePorts(n)
+	all := r.newServices(n)
+	all.setRunning(true) // before the agent's first health checks
+	r.services[n] = all
 	if r.feature(discoveryFeature) != nil {
-		define("web", web, time.Second)
+		define("blue", "web", all.web[0], time.Second)
+		define("green", "web", all.web[1], time.Second)
 	}
 	if r.feature(filesFeature) != nil {
-		define(siteService, site, time.Second)
-		define(rarelyCheckedService, site, time.Minute)
+		define(siteService, siteService, all.site, time.Second)
+		define(rarelyCheckedService, rarelyCheckedService, all.site, time.Hour)
 	}
-	services := filepath.Join(r.dir, n.name+".hcl")
-	r.writeFile(services, definitions)
+	serviceFile := filepath.Join(r.dir, n.name+".hcl")
+	r.writeFile(serviceFile, definitions)
 	local := func(port int) string { return fmt.Sprint("127.0.0.1:", port) }
-	n.flags = append(n.flags, "--service-files", services, "--dns", local(dnsPort),
+	n.flags = append(n.flags, "--service-files", serviceFile, "--dns", local(dnsPort),
 		"--consul", local(consulPort), "--consul-keyspace", stateSpace, "--etcd", local(etcdPort), "--etcd-keyspace", stateSpace,
 		"--redis", local(redisPort), "--redis-keyspace", appSpace, "--redis-strong", "1")
 }
@@ -130,13 +159,8 @@ func (r *faultRun) updateHosts() {
 }
 
 func (r *faultRun) startHost(n *managedNode) *host {
-	web, site := servicePorts(n)
-	h := &host{
-		node: n, conn: n.conn, addr: n.addr, dir: filepath.Join(r.dir, n.sys.Machine.Name()),
-		web: &service{machine: r.workstation.Machine.Host, port: web}, site: &service{machine: r.workstation.Machine.Host, port: site},
-	}
-	h.web.setUp(true)
-	h.site.setUp(true)
+	h := &host{services: r.services[n], node: n, conn: n.conn, addr: n.addr, dir: filepath.Join(r.dir, n.sys.Machine.Name())}
+	h.services.setRunning(true)
 	if r.feature(ownersFeature) != nil {
 		h.members = client.NewMembership(h.conn, nil)
 	}
@@ -150,8 +174,7 @@ func (r *faultRun) startHost(n *managedNode) *host {
 	h.stop = func() {
 		cancel()
 		processes.Wait()
-		h.web.setUp(false)
-		h.site.setUp(false)
+		h.services.setRunning(false)
 	}
 	return h
 }
@@ -159,6 +182,9 @@ func (r *faultRun) startHost(n *managedNode) *host {
 func (r *faultRun) stopHosts() {
 	for _, h := range r.hosts {
 		h.stop()
+	}
+	for _, all := range r.services {
+		all.setRunning(false)
 	}
 }
 

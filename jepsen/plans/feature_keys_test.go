@@ -16,7 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 )
 
-// longTTL outlasts every run, but not the largest error of a clock.
+// longTTL outlasts every run, but not the largest error of a clock, which must not delete an eventual key.
 const longTTL = 30 * 24 * time.Hour
 
 // keyFeatures returns the features that use plain keys, settings and pools through the CLI.

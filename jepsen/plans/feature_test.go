@@ -88,6 +88,14 @@ func (f *feature) path(key string) string { return f.keyspace + "/" + f.prefix +
 
 func (f *feature) keys() []string { return slices.Sorted(maps.Keys(f.model)) }
 
+// enterScope records that a command may have changed the feature's records.
+func (f *feature) enterScope() {
+	f.inScope = true
+	if f.rewritten != nil {
+		f.rewritten()
+	}
+}
+
 // feature returns the plan's feature with that name, or nil.
 func (r *faultRun) feature(name string) *feature {
 	for _, f := range r.features {
@@ -166,7 +174,7 @@ func (r *faultRun) newWrite(f *feature, at *managedNode, key string) *write {
 
 // nextWrites returns the writes of a feature's clients at the nodes.
 func (r *faultRun) nextWrites(f *feature, nodes []*managedNode) (writes []*write) {
-	if f.put == nil || len(nodes) == 0 {
+	if f.put == nil || len(nodes) == 0 || r.removed && f.record == settingRecord { // only applications write to a removed keyspace
 		return nil
 	}
 	static := f.model[staticKey]
@@ -182,7 +190,7 @@ func (r *faultRun) nextWrites(f *feature, nodes []*managedNode) (writes []*write
 		case model == nil:
 		case f.touch != nil:
 			w.touches = true
-		case f.remove != nil && model.Writes()%4 == 3 && !r.removed:
+		case f.remove != nil && model.Writes()%4 == 3 && !r.removed: // the delete would have no effect
 			w.value = operator.Absent
 		}
 		writes = append(writes, w)

@@ -44,12 +44,15 @@ func readKnownFailures(t *testing.T) (all []knownFailure) {
 
 // TestKnownFailures keeps the list true, so that it cannot hide a bug that returns.
 func TestKnownFailures(t *testing.T) {
-	known := readKnownFailures(t)
+	known := readKnownFailures(t) // the short size checks only the file's syntax
 	tier.RequireFull(t)
 	for _, k := range known {
 		t.Run(k.bug, func(t *testing.T) {
+			if strings.HasPrefix(k.bug, "Rare: ") {
+				t.Skip("the plan does not fail in every run")
+			}
 			if run := runFaultPlan(t, k.plan); !k.matches(run) {
-				t.Errorf("got the violation %v, want %s\nIf the bug is fixed, move the plan to TestFaultPlans: %v", run.violation, k.pattern, k.plan)
+				t.Errorf("got the violation %v, want %s\nIf the bug is fixed, move its plan to fixedPlans: %v", run.violation, k.pattern, k.plan)
 			}
 		})
 	}

@@ -182,6 +182,8 @@ type managedNode struct {
 	leaving atomic.Bool
 	// memoryFull is set while the node is at its memory limit.
 	memoryFull atomic.Bool
+	// starvations counts the faults that keep the node short of CPU time.
+	starvations atomic.Int32
 }
 
 // A processState describes a node's latest process. It is immutable.
@@ -576,16 +578,16 @@ func (r *operatorRun) wait(n *managedNode, timeout time.Duration, flags ...strin
 // retry calls try, with backoff, until it returns nil. Once the timeout has passed,
 // its error is a violation of the rule.
 func (r *operatorRun) retry(rule operator.Rule, timeout time.Duration, try func(context.Context) error) {
-	if err := poll(timeout, try); err != nil {
+	if err := poll(timeout, 5*time.Second, try); err != nil {
 		r.failf(rule, "after %v: %v", timeout, err)
 	}
 }
 
-// poll is like retry, but returns the last error.
-func poll(timeout time.Duration, try func(context.Context) error) error {
+// poll is like retry, but returns the last error. Each call of try has its own timeout.
+func poll(timeout, tryTimeout time.Duration, try func(context.Context) error) error {
 	deadline := time.Now().Add(timeout)
 	for pause := 50 * time.Millisecond; ; pause = min(2*pause, 2*time.Second) {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), tryTimeout)
 		err := try(ctx)
 		cancel()
 		if err == nil || time.Now().After(deadline) {

@@ -27,6 +27,7 @@ func newSearch() operator.Search {
 		Faults:    slices.Concat(faultKinds(), hostFaults, []string{operator.Starved, operator.StarvedAll}),
 		Subjects:  subjectsOf,
 		Excludes:  excludes,
+		Exclusive: []string{"networks", "subnets"}, // both define the cluster's container network
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 // operation's argument, and is complete only when the operation returns.
 type nodeState struct {
 	Mark uint64 `json:"mark"` // the counter from Node.State, which changes with every start, exit and signal
-	// Disrupted is set if the node was not running throughout, or failed the write
-	// because a fault had filled its disk or made it hang.
+	// Disrupted is set if the node was not running throughout, or failed the operation
+	// because a fault had filled its disk, made it hang, or starved its process.
 	Disrupted bool `json:"upset,omitempty"`
 }
 
@@ -63,7 +63,7 @@ func available() Workload {
 // running.
 func (s *Site) localOp(ctx context.Context, id int, at Node, name string, do func(client.Keyspace) error) {
 	before, ran := at.State()
-	full := at.Full()
+	full, starved := at.Full(), isStarved(at)
 	in := &nodeState{Mark: before, Disrupted: !ran}
 	s.record(ctx, history.Op{Client: id, Node: at.String(), Name: name}, in, func() (any, history.Outcome, error) {
 		ks, err := s.At(ctx, at)
@@ -79,8 +79,17 @@ func (s *Site) localOp(ctx context.Context, id int, at Node, name string, do fun
 		if disk, ok := at.(interface{ DiskHung() bool }); ok && errors.Is(err, client.ErrUnknownOutcome) && disk.DiskHung() {
 			in.Disrupted = true
 		}
+		if OutcomeOf(err) == history.Unknown && (starved || isStarved(at)) {
+			in.Disrupted = true
+		}
 		return nil, OutcomeOf(err), err
 	})
+}
+
+// isStarved reports whether a fault pauses the node's process, possibly for longer than a request's timeout.
+func isStarved(n Node) bool {
+	process, ok := n.(interface{ Starved() bool })
+	return ok && process.Starved()
 }
 
 // startupTimeout is how long a node may take to serve its first request after it starts

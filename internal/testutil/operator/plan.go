@@ -137,7 +137,7 @@ const (
 	Staged    Option = "staged"    // the push proceeds in stages, which watch the service's health
 	Rejected  Option = "rejected"  // the files fail their check
 	Broken    Option = "broken"    // the files of a staged push pass their check, but break the service
-	Slow      Option = "slow"      // the service takes seconds to restart or, with Broken, is checked only once a minute
+	Slow      Option = "slow"      // the service takes seconds to restart or, with Broken, is rarely checked
 	Drained   Option = "drained"   // the service of one host is in maintenance
 )
 

@@ -14,6 +14,8 @@ type Search struct {
 	Subjects func(Procedure) []string
 	// Excludes reports whether a workload cannot be judged in a plan with the step.
 	Excludes func(Pair) bool
+	// Exclusive lists workloads of which a plan may have only one.
+	Exclusive []string
 }
 
 // steps returns one step for each Step.Name.
@@ -94,12 +96,17 @@ func (d *draw) gain(step Step) (sum float64) {
 	return sum
 }
 
+// admits reports whether the plan has the workload, or may get it.
+func (d *draw) admits(workload string) bool {
+	return slices.Contains(d.plan.Workloads, workload) || !slices.Contains(d.Exclusive, workload) || count(d.Exclusive, d.plan.Workloads) == 0
+}
+
 // chooseWorkloads gives the plan the goal's workload, and two to six that have rarely met the goal's step.
 func (d *draw) chooseWorkloads(goal Pair) {
 	d.plan.Workloads = []string{goal.Workload}
 	for range 2 + d.rng.IntN(5) {
 		others := where(d.Workloads, func(w string) bool {
-			return !slices.Contains(d.plan.Workloads, w) && !d.Excludes(Pair{w, goal.Step})
+			return !slices.Contains(d.plan.Workloads, w) && d.admits(w) && !d.Excludes(Pair{w, goal.Step})
 		})
 		if len(others) > 0 {
 			next := best(d.rng, others, func(w string) float64 { return d.novelty(Pair{w, goal.Step}) })
@@ -170,7 +177,7 @@ func (d *draw) addSubject(name Procedure) string {
 	if subjects == nil {
 		return ""
 	}
-	subject := best(d.rng, subjects, func(w string) float64 {
+	subject := best(d.rng, where(subjects, d.admits), func(w string) float64 {
 		if i := slices.Index(d.plan.Workloads, w); i >= 0 {
 			return d.novelty(Pair{w, string(name)}) / float64(1+i)
 		}

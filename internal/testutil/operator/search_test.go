@@ -18,7 +18,8 @@ var testSearch = Search{
 		}
 		return nil
 	},
-	Excludes: func(p Pair) bool { return p == Pair{"cas", "restore"} || p == Pair{"ttl", "fault/cut"} },
+	Excludes:  func(p Pair) bool { return p == Pair{"cas", "restore"} || p == Pair{"ttl", "fault/cut"} },
+	Exclusive: []string{"sets", "bank"},
 }
 
 // pairsOf returns the pairs that a plan covers if no step is skipped.
@@ -37,8 +38,8 @@ func TestSearchGeneratesValidPlans(t *testing.T) {
 		if got := parse(t, p.String()); !reflect.DeepEqual(got, testSearch.Generate(seed, nil)) {
 			t.Fatalf("seed %d: %q does not round-trip, or is not reproducible", seed, p)
 		}
-		if slices.ContainsFunc(pairsOf(p), testSearch.Excludes) {
-			t.Errorf("seed %d: %q has an excluded pair", seed, p)
+		if slices.ContainsFunc(pairsOf(p), testSearch.Excludes) || count(testSearch.Exclusive, p.Workloads) > 1 {
+			t.Errorf("seed %d: %q has an excluded combination", seed, p)
 		}
 		for _, step := range p.Steps {
 			spec, subjects := specOf(step.Procedure), testSearch.Subjects(step.Procedure)
