@@ -144,6 +144,7 @@ func (r *faultRun) copyRedis(s operator.Step) (skipped string) {
 		return fmt.Sprintf("redis://%s/%d", n.sys.Machine.Host.Addr(redisPort), db)
 	}
 	r.succeed(from, "copy-redis", url(from, 0), url(to, db), "--match", f.prefix+"*")
+	r.copied = r.copied.With(f.model[staticKey].Final()...)
 	for _, key := range f.keys() {
 		r.retry(operator.Incomplete, featureTimeout, func(ctx context.Context) error {
 			got, err := r.askRedis(ctx, to, appSpace, fmt.Sprint("SELECT ", db), "GET "+f.prefix+key)

@@ -316,7 +316,7 @@ func (r *faultRun) erase(s operator.Step) (skipped string) {
 	if model := f.model[staticKey]; model != nil && model.Confirmed() && f.record == plainRecord {
 		w := r.newWrite(f, at, staticKey)
 		w.execute(context.Background())
-		if w.err == nil && len(model.Final()) == 1 {
+		if w.err == nil && len(model.Final()) == 1 && !slices.Contains(r.copied, model.Final()[0]) {
 			secret = model.Final()[0]
 		}
 		r.recordWrite(w)

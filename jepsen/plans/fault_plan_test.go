@@ -76,6 +76,7 @@ type faultRun struct {
 	services        map[*managedNode]services
 	serial          int // of the features' latest write
 	lastFailedWrite time.Time
+	copied          operator.Values // the values that are also in another keyspace, where erasing spares them
 	unverified      []operator.Step // the steps that the next check of the features judges
 	saved           *savePoint      // nil if there is none, or the history no longer reaches it
 	mistake         *mistake        // nil if there is none to undo

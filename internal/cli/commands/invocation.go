@@ -21,8 +21,8 @@ type Invocation struct {
 	Dial           remote.DialFunc // connects to a node's API
 }
 
-// Run executes the command line, and returns the exit code. To imitate
-// SIGTERM, cancel ctx with the cause usererr.ErrInterrupted.
+// Run executes the command line, and returns the exit code. To imitate SIGTERM, cancel ctx
+// with the cause usererr.ErrInterrupted.
 func (in Invocation) Run(ctx context.Context) int {
 	a := newApp(strings.NewReader(in.Stdin), in.Stdout, in.Stderr, func(name string) (string, bool) {
 		value, ok := in.Env[name]
