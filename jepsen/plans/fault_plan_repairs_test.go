@@ -292,9 +292,9 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 	}
 	time.Sleep(time.Second)
 	if s.Has(operator.Busy) {
-		r.removed = true
+		r.removed = keyspace
 		r.work()
-		r.removed = false
+		r.removed = ""
 	}
 	res := r.attempt(at, "keyspace", "restore", keyspace)
 	if res.code == codeConflict { // the name has keys again

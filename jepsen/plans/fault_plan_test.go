@@ -4,6 +4,7 @@ package plans
 
 import (
 	"fmt"
+	"os"
 	"testing"
 	"time"
 
@@ -80,14 +81,19 @@ type faultRun struct {
 	unverified      []operator.Step // the steps that the next check of the features judges
 	saved           *savePoint      // nil if there is none, or the history no longer reaches it
 	mistake         *mistake        // nil if there is none to undo
-	removed         bool            // a keyspace is removed, and not restored yet
+	removed         string          // the keyspace that is removed and not restored yet, if any
 	historyAtRisk   bool            // the history may have a gap after the save point
 	clockWasWrong   bool
 }
 
 // runFaultPlan is like runPlan, for a fault plan.
 func runFaultPlan(t *testing.T, plan operator.Plan) *operatorRun {
-	r := &faultRun{dir: t.TempDir(), hosts: make(map[*managedNode]*host), services: make(map[*managedNode]services)}
+	dir, err := os.MkdirTemp("", "meshkv-files-") // t.TempDir may contain a comma, which separates --service-files
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	r := &faultRun{dir: dir, hosts: make(map[*managedNode]*host), services: make(map[*managedNode]services)}
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		r.operatorRun = newOperatorRun(t, c, plan)
 		r.onAddNode, r.pairs = r.equip, make(operator.Coverage)

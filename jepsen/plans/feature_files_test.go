@@ -122,7 +122,6 @@ func (r *faultRun) push(s operator.Step) (skipped string) {
 		r.recordWrite(w)
 	} else {
 		r.run(at, args...)
-		f.model[staticKey].AllowLoss() // a host that lags may skip the last good push
 	}
 	if s.Has(operator.Drained) {
 		r.succeed(at, "service", "maintenance", siteService, "off")

@@ -174,7 +174,8 @@ func (r *faultRun) newWrite(f *feature, at *managedNode, key string) *write {
 
 // nextWrites returns the writes of a feature's clients at the nodes.
 func (r *faultRun) nextWrites(f *feature, nodes []*managedNode) (writes []*write) {
-	if f.put == nil || len(nodes) == 0 || r.removed && f.record == settingRecord { // only applications write to a removed keyspace
+	removed := f.keyspace == r.removed
+	if f.put == nil || len(nodes) == 0 || removed && f.record == settingRecord { // only applications write to a removed keyspace
 		return nil
 	}
 	static := f.model[staticKey]
@@ -190,7 +191,7 @@ func (r *faultRun) nextWrites(f *feature, nodes []*managedNode) (writes []*write
 		case model == nil:
 		case f.touch != nil:
 			w.touches = true
-		case f.remove != nil && model.Writes()%4 == 3 && !r.removed: // the delete would have no effect
+		case f.remove != nil && model.Writes()%4 == 3 && !removed: // the delete would have no effect
 			w.value = operator.Absent
 		}
 		writes = append(writes, w)
@@ -219,6 +220,8 @@ func (r *faultRun) recordWrite(w *write) {
 		w.model[w.key] = operator.NewRegister()
 	}
 	switch model := w.model[w.key]; {
+	case w.touches && w.keyspace == r.removed: // it creates the key, which "keyspace restore --wins missing" then keeps
+		model.Rewrite(func(now string) operator.Values { return operator.Values{operator.Absent}.With(now) })
 	case w.touches:
 		model.Touch()
 	case w.err != nil:
