@@ -248,7 +248,8 @@ func (r *faultRun) startWork(nodes []*managedNode) (finish func() []*write) {
 	for _, f := range r.features {
 		writes = append(writes, r.nextWrites(f, nodes)...)
 		for _, n := range nodes {
-			if h := r.hosts[n]; f.act != nil {
+			h := r.hosts[n]
+			if f.act != nil {
 				clients.Go(func() { f.act(context.Background(), h) })
 			}
 		}
