@@ -190,6 +190,7 @@ func TestIsolatedMemberIsNotTakenForStopped(t *testing.T) {
 	crash(e.Nodes, 1)
 	e.Nodes[2].Status = client.MemberFailed
 	e.Nodes[0].NodeStatus.Diagnosis.Heard["n3"] = time.Second
+	e.Nodes[0].report(problem.Problem{Code: problem.Member, Subject: "n3", Cause: "no link to n3, though it answers pings"})
 	all := Diagnose(e)
 	if len(all) != 1 || !strings.HasPrefix(all[0].Fix, "open TCP port") {
 		t.Errorf("got %v, want only advice to open the port", all)

@@ -105,7 +105,7 @@ func isIsolated(n *Node, responding []*Node) bool {
 			return false
 		}
 		silence, heard := o.NodeStatus.Diagnosis.Heard[n.Name]
-		return heard && silence < maxSilence
+		return heard && silence < maxSilence && o.hasWarning(problem.Member, n.Name)
 	})
 }
 

@@ -117,6 +117,7 @@ func TestDiagnose(t *testing.T) {
 				m := n[i].members["n3"]
 				m.Status = client.MemberFailed
 				n[i].members["n3"] = m
+				n[i].NodeStatus.Diagnosis.Heard["n3"] = time.Minute
 			}
 			n[0].warn("member n3", "no link to n3")
 		}, []string{"gone n3: n3 at 10.0.0.3:7950 does not answer | systemctl start meshkv"}},
