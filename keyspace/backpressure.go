@@ -29,10 +29,10 @@ type budget struct{ bytes atomic.Int64 }
 
 func (b *budget) Add(n int) (over bool) { return b.bytes.Add(int64(n)) > queueBytes }
 
-// mustPause reports whether the changes from other nodes must wait for the disk. Those of system
+// pauses reports whether other nodes' changes to a keyspace must wait for the disk. Those of system
 // keyspaces never do: they are small, and the node needs them to follow its cluster.
-func (k *Keyspace) mustPause() bool {
-	return k.env.Writer != nil && k.env.Writer.Saturated() && !k.isSystem()
+func (e *Env) pauses(name string) bool {
+	return e.Writer != nil && e.Writer.Saturated() && !isSystemName(name)
 }
 
 // Throttle applies backpressure, and must be called after each received frame. If the
@@ -40,7 +40,7 @@ func (k *Keyspace) mustPause() bool {
 // it blocks until the disk catches up, so that the stream's flow control stops them. It does not
 // wait for a stalled disk, because the stream carries the system keyspaces too.
 func (k *Keyspace) Throttle(ctx context.Context) error {
-	if !k.mustPause() {
+	if !k.env.pauses(k.name) {
 		return nil
 	}
 	now := k.env.now()
@@ -65,7 +65,7 @@ func waitWhile(ctx context.Context, behind func() bool) error {
 // unchoke lets the peers resume sending writes once the disk has caught up, or has turned out
 // to be stalled. The caller must hold k.mu.
 func (k *Keyspace) unchoke(now time.Time) {
-	if k.rep.Choked() && !k.mustPause() {
+	if k.rep.Choked() && !k.env.pauses(k.name) {
 		k.rep.SetChoked(now, false)
 	}
 }

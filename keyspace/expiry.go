@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
@@ -147,7 +148,7 @@ func ownExpiry(c *crdt.Cell) time.Time {
 }
 
 // expire hides the cells that have expired, and garbage-collects those that expired
-// more than collectAfter ago. alone is the result of collectsAlone.
+// more than collectAfter ago. alone means that the keyspace has no other member.
 //
 // If the wall clock is ahead, cells are hidden on this node until it is corrected, but are not
 // collected. If it jumps ahead, collection is not yet due by the monotonic clock.
@@ -159,7 +160,7 @@ func (k *Keyspace) expire(now time.Time, alone bool) {
 	if len(collect) == 0 {
 		return
 	}
-	chosen, peerMs := k.Chosen(), k.latestPeerTime(now)
+	chosen, peerMs := k.Chosen(), latestPeerTime(k.rep.Links(), now)
 	var dots []crdt.Dot
 	for _, c := range collect {
 		again := true // if another node must remove c, check later that it has
@@ -176,26 +177,20 @@ func (k *Keyspace) expire(now time.Time, alone bool) {
 	k.remove(now, slices.Compact(dots))
 }
 
-// collectsAlone reports whether a collection is due, and the keyspace has no other member whose
-// clock could confirm an expiry. It must be called without k.mu.
-func (k *Keyspace) collectsAlone(now time.Time) bool {
-	if k.env.Members == nil {
+// soleMember reports whether a keyspace is known to have no member besides this node. It must be
+// called without the keyspace's mutex.
+func (e *Env) soleMember(name string) bool {
+	if e.Members == nil {
 		return true
 	}
-	k.mu.Lock()
-	dueMs, scheduled := k.lifetimes.nextDue()
-	k.mu.Unlock()
-	if !scheduled || dueMs > now.UnixMilli() {
-		return false
-	}
-	names, known := k.env.Members(k.name)
+	names, known := e.Members(name)
 	return known && len(names) <= 1
 }
 
 // latestPeerTime returns the time on the linked peer's clock that is furthest ahead, in Unix
-// milliseconds, or 0 if there is no such peer. The caller must hold k.mu.
-func (k *Keyspace) latestPeerTime(now time.Time) (ms int64) {
-	for _, l := range k.rep.Links() {
+// milliseconds, or 0 if there is no such peer.
+func latestPeerTime(links []gossip.LinkStats, now time.Time) (ms int64) {
+	for _, l := range links {
 		if l.Heard {
 			ms = max(ms, now.Add(l.ClockOffset).UnixMilli())
 		}

@@ -286,7 +286,9 @@ func (k *Keyspace) ID() string { return k.id }
 
 // isSystem reports whether this is a system keyspace, in which nodes publish cluster
 // metadata.
-func (k *Keyspace) isSystem() bool { return strings.HasPrefix(k.name, "_") }
+func (k *Keyspace) isSystem() bool { return isSystemName(k.name) }
+
+func isSystemName(name string) bool { return strings.HasPrefix(name, "_") }
 
 // Info implements client.Keyspace.
 func (k *Keyspace) Info(context.Context) (client.KeyspaceInfo, error) {

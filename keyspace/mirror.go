@@ -103,7 +103,7 @@ func strongFields(c *crdt.Cell) (version client.Version, expires time.Time) {
 // and the caller should catch up later with FeedState. client.ErrUnavailable means that
 // this node no longer has the keyspace.
 func (k *Keyspace) Feed(now time.Time, ops []*crdt.Op) error {
-	if k.mustPause() {
+	if k.env.pauses(k.name) {
 		return fmt.Errorf("%w: the disk is too slow for the changes of keyspace %s, so this node's read-only replica is falling behind", client.ErrOverloaded, k.strongName())
 	}
 	return k.supply(now, func() error { return k.rep.Feed(now, ops) })
@@ -154,7 +154,7 @@ func (k *Keyspace) FeedState(ctx context.Context, st MirrorState) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if err := waitWhile(ctx, k.mustPause); err != nil {
+		if err := waitWhile(ctx, func() bool { return k.env.pauses(k.name) }); err != nil {
 			return err
 		}
 		now := k.env.now()

@@ -100,7 +100,11 @@ func (k *Keyspace) step(now time.Time, call func()) (more bool) {
 // about every 50 ms, skipping ticks before NextDue if desired.
 func (k *Keyspace) Tick(now time.Time) {
 	k.releaseAcked() // the member list may have changed
-	swept, alone := false, k.collectsAlone(now)
+	k.mu.Lock()
+	dueMs, scheduled := k.lifetimes.nextDue()
+	k.mu.Unlock()
+	expiryDue := scheduled && dueMs <= now.UnixMilli()
+	swept, alone := false, expiryDue && k.env.soleMember(k.name) // only expire needs the members
 	k.drive(now, func() {
 		k.compact(now)
 		k.unchoke(now)

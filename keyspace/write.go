@@ -199,7 +199,7 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 	}
 	failpoint.Hit("keyspace.write.after-apply")
 	k.issued.Add(1)
-	if (c.durable || k.syncsEveryWrite()) && k.env.Writer != nil {
+	if (c.durable || k.env.syncs(k.name)) && k.env.Writer != nil {
 		if err := k.env.Writer.WaitIfRoom(ctx, after.ticket); err != nil {
 			k.acks.remove(w)
 			// The write is applied in memory and is replicating, but may not be
@@ -214,6 +214,6 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 	return nil
 }
 
-// syncsEveryWrite reports whether Env.Sync applies. The service catalog is exempt, so that check results
+// syncs reports whether Env.Sync applies to a keyspace. The service catalog is exempt, so that check results
 // do not depend on the disk: a node publishes its records again at every start.
-func (k *Keyspace) syncsEveryWrite() bool { return k.env.Sync && k.name != client.ServicesKeyspace }
+func (e *Env) syncs(name string) bool { return e.Sync && name != client.ServicesKeyspace }

@@ -324,7 +324,8 @@ func (v *view) describeNode(name string) *viewNode {
 	if _, returned := v.liveness.returned[name]; returned {
 		n.returnedAs = member.Inc
 	}
-	if n.reported = nodeOf(member, n.verdict, own); n.verdict.presumedAlive() || n.returnedAs != "" {
+	n.reported = nodeOf(member, n.verdict, own)
+	if n.verdict.presumedAlive() || n.returnedAs != "" {
 		n.asFailed = nodeOf(member, failed, own)
 	}
 	return n

@@ -53,7 +53,7 @@ func (s *service) Call(ctx context.Context, c *client.Call) (r client.Reply, err
 	case !c.Changes():
 	case err == nil:
 		if c.Op != client.OpStrong && !op.DefersFlush(ctx) {
-			err = s.flush()
+			err = s.Flush()
 		}
 	case c.Op >= client.OpCreateKeyspace && errors.Is(err, client.ErrTimeout):
 	// Keep the error: it already says that the administrative change continues in the
@@ -64,11 +64,9 @@ func (s *service) Call(ctx context.Context, c *client.Call) (r client.Reply, err
 	return r, err
 }
 
-// Flush waits until the writes that Call has accepted would survive a crash of the process. Only the
-// node's own endpoints use it, if they reply to several calls at once.
-func (s *Server) Flush() error { return s.flush() }
-
-func (s *service) flush() error {
+// Flush waits until the writes that Call has accepted would survive a crash of the process. An endpoint
+// that replies to several calls at once calls it itself; see op.WithDeferredFlush.
+func (s *service) Flush() error {
 	if s.opts.Flush == nil {
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
+	"github.com/meshkv/meshkv/storage"
 )
 
 // A node that creates a keyspace without the cluster's history cannot know whether the name was
@@ -47,7 +48,7 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 	if len(unshared) == 0 || registry.Evidence == knowledge.None {
 		return
 	}
-	if !s.diskResponds(ctx) {
+	if !diskResponds(ctx, s.cfg.Env.Writer) {
 		return // see pausedByDisk
 	}
 	for _, r := range unshared {
@@ -67,8 +68,7 @@ func (s *Set) confirmUnshared(ctx context.Context) {
 
 // diskResponds tests the disk with an empty commit. It lets a task that must not block for long, such
 // as a link's reader, skip work that needs the disk.
-func (s *Set) diskResponds(ctx context.Context) bool {
-	w := s.cfg.Env.Writer
+func diskResponds(ctx context.Context, w *storage.Writer) bool {
 	if w == nil {
 		return true
 	}
