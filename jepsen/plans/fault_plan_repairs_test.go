@@ -166,13 +166,13 @@ func (p policy) apply(f *feature, now string, earlier operator.Values) (results 
 	for _, then := range earlier {
 		exists := now != operator.Absent
 		switch {
+		case f.record == typedRecord && (!exists && !p.overwrites || then == operator.Absent && p.overwrites && !p.deletes):
+			results = results.With(now, then) // a zero counter or a disabled flag exists, but looks absent
 		case exists && (f.record == lockRecord || f.record == blockRecord || !p.overwrites),
 			then == operator.Absent && !p.deletes,
 			f.record == unexportedRecord && p.fromExport,
 			(f.record == settingRecord || f.record == blockRecord) && !p.fromBackup:
 			results = results.With(now)
-		case !p.overwrites && f.record == typedRecord: // a zero counter or a disabled flag exists, but looks absent
-			results = results.With(now, then)
 		default:
 			results = results.With(then)
 		}
