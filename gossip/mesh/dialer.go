@@ -242,7 +242,7 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 		} else if a.kind == actDial {
 			m.roster.dialed(start, a.name, l != nil && answered == a.name)
 		} else {
-			m.roster.formerDialed(start, a.name, answered)
+			m.roster.formerDialed(start, a.name, a.addr, answered)
 		}
 		m.mu.Unlock()
 		return l

@@ -69,13 +69,13 @@ func (r *roster) tickFormer(now time.Time, budget int) (acts []action) {
 }
 
 // formerDialed records the result of a dial to a former member. The argument answered is the
-// name of the node that answered, if any. If another node now has the address, the former
-// member is dropped.
-func (r *roster) formerDialed(start time.Time, name, answered string) {
+// name of the node that answered, if any. If another node now has the address, that
+// address is dropped.
+func (r *roster) formerDialed(start time.Time, name, addr, answered string) {
 	if r.links == 0 {
 		r.formerDials = min(r.formerDials+formerFanout, maxFormer)
 	}
-	i := slices.IndexFunc(r.former, func(f formerMember) bool { return f.name == name })
+	i := slices.IndexFunc(r.former, func(f formerMember) bool { return f.name == name && f.addr == addr })
 	if i < 0 {
 		return
 	}

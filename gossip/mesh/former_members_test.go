@@ -24,7 +24,7 @@ func TestRosterDialsSavedMembersInWaves(t *testing.T) {
 			t.Fatalf("%d dials, and %d more before they have failed; want %d and 0", len(wave), len(more), want)
 		}
 		for _, a := range wave {
-			r.formerDialed(epoch, a.name, "")
+			r.formerDialed(epoch, a.name, a.addr, "")
 		}
 	}
 }
@@ -59,7 +59,7 @@ func TestRosterDialsFurtherSavedMembersIfTheFirstAreDropped(t *testing.T) {
 	r := rosterOfLargeCluster()
 	for _, a := range r.tick(epoch, maxDialing) {
 		r.updateMember(epoch, member(a.name, 1, StatusLeft))
-		r.formerDialed(epoch, a.name, "")
+		r.formerDialed(epoch, a.name, a.addr, "")
 	}
 	if wave := r.tickFormer(epoch, maxDialing); len(wave) != 10 {
 		t.Errorf("%d dials, want 10", len(wave))

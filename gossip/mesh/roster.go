@@ -311,7 +311,7 @@ func (r *roster) reaped(now time.Time, m Member) {
 	if rec == nil {
 		return
 	}
-	saved := slices.ContainsFunc(r.former, func(f formerMember) bool { return f.name == m.Name })
+	saved := slices.ContainsFunc(r.former, func(f formerMember) bool { return f.name == m.Name && f.addr == rec.member.Addr })
 	if rec.member.Status == StatusFailed && rec.member.Inc != 0 && !rec.left() && !saved {
 		if len(r.former) == maxFormer {
 			r.former = slices.Delete(r.former, 0, 1)

@@ -254,7 +254,7 @@ func TestRosterFormer(t *testing.T) {
 	if len(r.former) != maxFormer-1 {
 		t.Error("a current member is still listed as former")
 	}
-	r.formerDialed(epoch, "n011", "n010")
+	r.formerDialed(epoch, "n011", "n011:1", "n010")
 	if len(r.former) != maxFormer-2 {
 		t.Error("a former member is still dialed although another node has its address")
 	}
@@ -265,12 +265,12 @@ func TestRosterRemembers(t *testing.T) {
 	r.addFormer([]formerMember{{name: "m", addr: "m:9"}, {name: "a", addr: "a:1"}, {name: "old", addr: "m:1"}})
 	expect(t, "at once", kinds(r.tick(epoch, 9)), []string{"former a:1"})
 	last, longest := epoch, time.Duration(0)
-	r.formerDialed(epoch, "a", "")
+	r.formerDialed(epoch, "a", "a:1", "")
 	for now := epoch; now.Before(epoch.Add(10 * time.Minute)); now = now.Add(controlTick) {
 		for range r.tick(now, 9) {
 			longest = max(longest, now.Sub(last))
 			last = now
-			r.formerDialed(now, "a", "")
+			r.formerDialed(now, "a", "a:1", "")
 		}
 	}
 	if longest > maxFormerBackoff+controlTick || longest < maxFormerBackoff/2 {
@@ -552,7 +552,7 @@ func TestRosterDialsARememberedSeedOnce(t *testing.T) {
 	r.addFormer(known)
 	expect(t, "a seed given by name", kinds(r.tick(epoch, 9)), []string{"seed seeds:1", "former 10.0.0.1:1", "former 10.0.0.2:1"})
 	expect(t, "during the member's dial", r.nextSeedAddrs(r.seeds[0], resolved), resolved[1:])
-	r.formerDialed(epoch, "a", "")
+	r.formerDialed(epoch, "a", known[0].addr, "")
 	expect(t, "after that dial has failed", r.nextSeedAddrs(r.seeds[0], resolved), resolved)
 	r.linkUp(epoch, peer("a", 1), true)
 	expect(t, "with a link", r.nextSeedAddrs(r.seeds[0], resolved), resolved[1:])
@@ -593,8 +593,8 @@ func TestRosterDialsAbsentMembers(t *testing.T) {
 	} {
 		now := epoch.Add(step.after)
 		expect(t, step.after.String(), kinds(r.tick(now, 9)), step.want)
-		r.formerDialed(now, saved.Name, "")
-		r.formerDialed(now, listed.Name, "")
+		r.formerDialed(now, saved.Name, saved.Addr, "")
+		r.formerDialed(now, listed.Name, listed.Addr, "")
 		if step.after == r.reapAfter {
 			former = append(former, formerMember{name: listed.Name, addr: listed.Addr})
 		}
@@ -620,9 +620,24 @@ func TestRosterKeepsSavedAddress(t *testing.T) {
 		t.Errorf("members to save: got %v, want %v", got, former)
 	}
 
-	r.formerDialed(epoch, listed.Name, "")
+	r.formerDialed(epoch, listed.Name, former[0].addr, "")
 	if _, err := r.forceLeave(listed.Name); err != nil {
 		t.Fatal(err)
 	}
 	expect(t, "after a removal", kinds(r.tickFormer(epoch.Add(time.Hour), 9)), nil)
+}
+
+func TestRosterDialsBothAddressesOfReapedMember(t *testing.T) {
+	r := testRoster("m", 5)
+	listed := member("a", 1, StatusFailed)
+	r.addFormer([]formerMember{{name: listed.Name, addr: "saved:1"}})
+	r.addFailed(epoch, listed, 0)
+	r.reaped(epoch, listed)
+	for _, now := range []time.Time{epoch.Add(time.Hour), epoch.Add(2 * time.Hour)} {
+		dials := r.tickFormer(now, 9)
+		expect(t, "dials", kinds(dials), []string{"former saved:1", "former a:1"})
+		for _, a := range dials {
+			r.formerDialed(now, a.name, a.addr, "")
+		}
+	}
 }
