@@ -119,7 +119,6 @@ func TestForwardedWatchMoves(t *testing.T) {
 	})
 }
 
-// If no replica can be reached, the error explains how to provide one.
 // The first read after a partition must not fail with the error of the connection that it broke.
 func TestForwardedReadAfterPartition(t *testing.T) {
 	t.Parallel()
@@ -142,6 +141,7 @@ func TestForwardedReadAfterPartition(t *testing.T) {
 	})
 }
 
+// If no replica can be reached, the error explains how to provide one.
 func TestForwardWithoutReplica(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 func TestCrashedVoterWithoutDiskIsReplacedSoon(t *testing.T) {
@@ -23,5 +24,19 @@ func TestCrashedVoterWithoutDiskIsReplacedSoon(t *testing.T) {
 		}
 		old[1].Crash()
 		awaitValue(t, openStrong(t, spare.Node, "jobs"), "k", "v")
+	})
+}
+
+// A voter whose TCP is blocked answers pings, but cannot vote.
+func TestIsolatedVoterIsReplaced(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		s1 := c.Form(nodetest.Shape{Servers: 3})[0]
+		c.CreateStrong("locks", 3)
+		addServer(c, s1, "s4", "")
+		c.Net.Block(testnet.Route{From: "s3", Traffic: testnet.Streams})
+		c.Net.Block(testnet.Route{To: "s3", Traffic: testnet.Streams})
+		nodetest.Settle(5 * time.Minute)
+		awaitReplicasAt(t, s1, "s1", "s2", "s4")
 	})
 }

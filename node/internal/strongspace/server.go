@@ -263,10 +263,7 @@ func (m *Manager) aliveSince(name string) (bool, time.Time) {
 	if !member.Self && (view.Departed(name) || demoted) {
 		return false, time.Time{}
 	}
-	if member.Isolated { // it is running, so its Raft replica may still work
-		return true, member.Since
-	}
-	if member.Failed() && member.Record != nil && member.Record.Diskless {
+	if member.Failed() && !member.Isolated && member.Record != nil && member.Record.Diskless {
 		return false, member.Since.Add(replaceDisklessAfter - replaceAfter) // backdated, so that the policy's wait ends early
 	}
 	return member.Self || member.Alive(), member.Since
