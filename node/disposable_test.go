@@ -40,6 +40,9 @@ func TestIsolatedDisposableNodeStays(t *testing.T) {
 		if got := listedMember(t, all[0], "a3").Status; got != client.MemberFailed {
 			t.Errorf("got the status %q, want failed", got)
 		}
+		if !hasWarningWith(all[0], "though it answers pings") {
+			t.Errorf("a1 warns of %q, want the missing link to a3", all[0].Node.Warnings())
+		}
 	})
 }
 

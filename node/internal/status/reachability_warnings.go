@@ -130,7 +130,7 @@ func firewallWarnings(self string, members []memberPath, unresponsive, noUDP, ca
 				Cause:   fmt.Sprintf("%s does not answer at %s, the address that it advertises, though it has connected to this node", name, m.Addr),
 				Fix:     fmt.Sprintf("correct --advertise of %s, or open port %s of its machine for TCP and UDP", name, peers.Port(m.Addr)),
 			})
-		case m.Disposable() && linkedPeer[name] == "": // it has probably vanished, and is about to be removed
+		case m.Disposable() && !m.Isolated && linkedPeer[name] == "": // it has probably vanished, and is about to be removed
 		default:
 			evidence := "it has not been declared failed"
 			if linkedPeer[name] != "" {
