@@ -38,6 +38,7 @@ type cluster struct {
 	ownLog        bool              // create gives each keyspace its own log
 	zones         map[string]string // zone by server name
 	loseNextReply atomic.Value      // string: the server whose next read fails, losing a response
+	isolated      atomic.Value      // string: a running server that gossip reports as failed
 
 	mu    sync.Mutex           // protects the fields below
 	addrs map[string]string    // testnet host by server name
@@ -111,7 +112,7 @@ func (c *cluster) alive(node string) (bool, time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, up := c.hosts[node]
-	return up, c.down[node]
+	return up && c.isolated.Load() != node, c.down[node]
 }
 
 // publish stands in for gossip: it passes an entry to all hosts.

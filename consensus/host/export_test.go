@@ -26,3 +26,9 @@ func WithoutDamaged(k placement.Keyspace, group, id string) (removing bool, err 
 	k, err = d.planRemoval(k)
 	return err == nil && d.isBeingRemoved(&k), err
 }
+
+// Observe asks the leader of a keyspace for the state of its members.
+func (h *Host) Observe(ctx context.Context, name string) (placement.Observation, error) {
+	e, _ := h.Entry(name)
+	return h.fetchObservation(ctx, e)
+}

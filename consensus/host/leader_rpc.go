@@ -23,14 +23,17 @@ type leaderReply[T any] struct {
 }
 
 // atLeader sends a call to the leader of e's Raft group. It tries each live member at
-// most once, and follows redirects.
+// most once, and follows redirects. It also tries a leader that gossip reports as failed,
+// because that one may still lead.
 func atLeader[T any](ctx context.Context, h *Host, e Entry, kind calls.Kind, body any) (value T, err error) {
 	err = fmt.Errorf("%w: keyspace %s has no members that are alive", ErrNoQuorum, e.Keyspace.Name)
 	asked := make(map[string]bool)
 	var nodes []string
+	var leader string // according to the local replica or the latest redirect
 	if r, ok := h.Replica(e.Keyspace.Name); ok {
 		if l := r.Group().Leader(); l.ID != "" {
-			nodes = append(nodes, placement.NodeOf(l.ID))
+			leader = placement.NodeOf(l.ID)
+			nodes = append(nodes, leader)
 		}
 	}
 	for _, m := range e.Keyspace.Members {
@@ -39,13 +42,10 @@ func atLeader[T any](ctx context.Context, h *Host, e Entry, kind calls.Kind, bod
 	for len(nodes) > 0 {
 		node := nodes[0]
 		nodes = nodes[1:]
-		if asked[node] {
+		if alive, _ := h.cfg.Alive(node); asked[node] || !alive && node != leader {
 			continue
 		}
 		asked[node] = true
-		if alive, _ := h.cfg.Alive(node); !alive {
-			continue
-		}
 		attempt, cancel := context.WithTimeout(ctx, memberTimeout)
 		var a leaderReply[T]
 		a, err = ask[leaderReply[T]](attempt, h, node, kind, body)
@@ -54,7 +54,8 @@ func atLeader[T any](ctx context.Context, h *Host, e Entry, kind calls.Kind, bod
 		case err == nil && a.Leader == "":
 			return a.Value, nil
 		case err == nil:
-			nodes = append([]string{a.Leader}, nodes...)
+			leader = a.Leader
+			nodes = append([]string{leader}, nodes...)
 			err = fmt.Errorf("%w: keyspace %s: the Raft leader has just changed; try again", ErrNoQuorum, e.Keyspace.Name)
 		case ctx.Err() != nil:
 			return value, err
