@@ -240,7 +240,7 @@ func (r *roster) membersToSave(last []formerMember) []formerMember {
 			}
 		}
 	}
-	for _, f := range r.former {
+	for _, f := range slices.Backward(r.former) { // the latest entry of a name wins
 		add(f.name, f.addr)
 	}
 	coldsort.SortFunc(out, func(a, b formerMember) int { return strings.Compare(a.name, b.name) })

@@ -640,4 +640,7 @@ func TestRosterDialsBothAddressesOfReapedMember(t *testing.T) {
 			r.formerDialed(now, a.name, a.addr, "")
 		}
 	}
+	if got := r.membersToSave(nil); len(got) != 1 || got[0].addr != listed.Addr {
+		t.Errorf("members to save: got %v, want the address %s", got, listed.Addr)
+	}
 }
