@@ -144,6 +144,7 @@ func (r *roster) linkDown(now time.Time, name string) {
 		return
 	}
 	rec.link = nil
+	rec.fails = 0 // a dial that lost to this link says nothing about the peer
 	rec.path.SetProcess(rec.inc())
 	r.links--
 	r.lists.lastContact = now

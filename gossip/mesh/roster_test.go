@@ -644,3 +644,17 @@ func TestRosterDialsBothAddressesOfReapedMember(t *testing.T) {
 		t.Errorf("members to save: got %v, want the address %s", got, listed.Addr)
 	}
 }
+
+// When both nodes dial at once, one dial is refused. That must not make the peer suspect
+// during a slow handshake later.
+func TestRosterForgetsDialThatLostToLink(t *testing.T) {
+	r := testRoster("m", 5)
+	r.updateMember(epoch, member("a", 1, StatusAlive))
+	r.linkUp(epoch, peer("a", 1), false)
+	r.dialed(epoch, "a", false)
+	r.linkDown(epoch, "a")
+	r.tick(epoch.Add(2*time.Second), 9)
+	if r.records["a"].unlinked {
+		t.Error("the peer is suspect, although no dial has failed since its link closed")
+	}
+}
