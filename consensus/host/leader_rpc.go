@@ -42,11 +42,16 @@ func atLeader[T any](ctx context.Context, h *Host, e Entry, kind calls.Kind, bod
 	for len(nodes) > 0 {
 		node := nodes[0]
 		nodes = nodes[1:]
-		if alive, _ := h.cfg.Alive(node); asked[node] || !alive && node != leader {
+		alive, _ := h.cfg.Alive(node)
+		if asked[node] || !alive && node != leader {
 			continue
 		}
 		asked[node] = true
-		attempt, cancel := context.WithTimeout(ctx, memberTimeout)
+		timeout := memberTimeout
+		if !alive {
+			timeout = deadServerTimeout
+		}
+		attempt, cancel := context.WithTimeout(ctx, timeout)
 		var a leaderReply[T]
 		a, err = ask[leaderReply[T]](attempt, h, node, kind, body)
 		cancel()
