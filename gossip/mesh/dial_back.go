@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
@@ -15,6 +16,7 @@ import (
 // called a dial-back. Normally the node asks one peer. While any dial-back has failed,
 // it asks all peers. The peer that dials also remembers the result. The one peer may be
 // on the node's side of a firewall, so a peer whose dial fails runs the test unasked.
+// It also repeats a failed test unasked, because the node may have discarded that result.
 
 const (
 	firstDialBackDelay   = 3 * time.Second  // delay between startup and the first request, unless a ping fails sooner
@@ -47,7 +49,13 @@ func (m *Mesh) verifyAddress(ctx context.Context) {
 		}
 		done := m.requestDialBacks() // keep checking even when done: a peer may dial back without being asked, and fail
 		delay := dialBackInterval
+		silent := m.Silent()
 		m.mu.Lock()
+		for _, name := range silent {
+			if l := m.byName[name]; l != nil {
+				wait.Notify(l.dialBackRequested)
+			}
+		}
 		if done || m.natExpected() {
 			delay = slowDialBackInterval
 		}

@@ -74,6 +74,20 @@ func TestDialBackDetectsWrongAddress(t *testing.T) {
 	})
 }
 
+// A node discards the failed dial-back of a peer that it takes for partially connected, and
+// then has no reason to ask that peer again.
+func TestFailedDialBackIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newCluster(t).startPair(nil)
+		time.Sleep(2 * dialBackInterval)
+		a.mu.Lock()
+		a.roster.editPath(b.self.name, func(rec *record, p *paths.Peer) { p.SetDialOut(rec.inc(), paths.Missed) })
+		a.mu.Unlock()
+		expect(t, "silent", a.Silent(), []string{b.self.name})
+		a.until("Silent is empty", slowDialBackInterval+time.Second, func() bool { return len(a.Silent()) == 0 })
+	})
+}
+
 // The link to the old process may close only after the new process is known.
 func TestOldLinkDoesNotStallNewProcess(t *testing.T) {
 	t.Parallel()

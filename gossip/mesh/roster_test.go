@@ -658,3 +658,29 @@ func TestRosterForgetsDialThatLostToLink(t *testing.T) {
 		t.Error("the peer is suspect, although no dial has failed since its link closed")
 	}
 }
+
+// The same holds if the refusal arrives after the link that won has closed.
+func TestRosterIgnoresLateDuplicateRefusal(t *testing.T) {
+	r := testRoster("m", 5)
+	r.updateMember(epoch, member("a", 1, StatusAlive))
+	r.dialRefused(epoch, "a", refusedDuplicate)
+	r.tick(epoch.Add(2*time.Second), 9)
+	if rec := r.records["a"]; rec.unlinked || !rec.dialing {
+		t.Errorf("suspect: %v, dialed again: %v; want false and true", rec.unlinked, rec.dialing)
+	}
+}
+
+// A peer's link limit explains a missing link only until a dial fails for another reason.
+func TestRosterForgetsLinkLimit(t *testing.T) {
+	r := testRoster("m", 5)
+	r.updateMember(epoch, member("a", 1, StatusAlive))
+	r.dialRefused(epoch, "a", refusedFull)
+	lacks := func() bool { return lacksAllLinks(epoch, r.activeRecords(), r.wants) }
+	if lacks() {
+		t.Error("the node is isolated, although its peer is only at its link limit")
+	}
+	r.dialed(epoch.Add(time.Minute), "a", false)
+	if !lacks() {
+		t.Error("the node is not isolated, although it cannot dial its only peer")
+	}
+}

@@ -19,6 +19,9 @@ func (r *roster) dialed(start time.Time, name string, ok bool) {
 	if ok {
 		return
 	}
+	if rec.full { // the link limit no longer explains the missing link
+		rec.full, rec.linklessSince = false, start
+	}
 	if rec.member.Status == StatusAlive && !rec.member.reportsIsolation {
 		rec.nextDial = start.Add(r.jitter(min(r.timing.Redial, dialBackoff<<min(rec.fails, 10))))
 	} else {
@@ -27,11 +30,15 @@ func (r *roster) dialed(start time.Time, name string, ok bool) {
 	rec.fails++
 }
 
-// dialRefused records that a dial reached the named peer, but was refused because the
-// peer is at its link limit.
-func (r *roster) dialRefused(start time.Time, name string) {
+// dialRefused records that a dial reached the named peer, but was refused for a reason that
+// is no failure: why is refusedFull or refusedDuplicate.
+func (r *roster) dialRefused(start time.Time, name string, why refusal) {
 	rec := r.records[name]
 	if rec == nil {
+		return
+	}
+	if why == refusedDuplicate {
+		rec.dialing, rec.nextDial = false, start.Add(r.jitter(dialBackoff))
 		return
 	}
 	rec.dialing, rec.full = false, true
