@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -180,6 +182,31 @@ func TestProvisionalKeyspaceOnStalledDisk(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A full disk cannot record that a provisional keyspace is gone. The node keeps running, and records it later.
+func TestDropProvisionalKeyspaceOnFullDisk(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		peer := c.Form(nodetest.Shape{Agents: 1})[0]
+		c.Net.Isolate(peer.Name())
+		m := c.Start(node.Config{Name: "late", Join: []string{peer.JoinAddr(false)}})
+		for _, name := range []string{"dropped", "kept"} {
+			mustPut(t, open(t, m, name), "k", "early", &client.PutOptions{Durable: true})
+		}
+		m.Disk.SetFree(0)
+		err := m.Node.RemoveKeyspace(within(t, 10*time.Second), "dropped")
+		nodetest.Settle(5 * time.Second)
+		repairDisk(m.Disk)
+		nodetest.Settle(time.Minute)
+		if !m.Running() {
+			t.Fatalf("the node has stopped; the removal returned %v", err)
+		}
+		nodetest.Await(t, "the list on disk is current", func() bool {
+			list, _ := os.ReadFile(filepath.Join(m.Config.DataDir, "early"))
+			return string(list) == "kept\n"
+		})
+	})
 }
 
 func TestAcknowledgedWriteSurvivesCrash(t *testing.T) {

@@ -113,13 +113,12 @@ func (s *Set) execute(now time.Time, e holdings.Effect, ks *keyspace.Keyspace, o
 			}
 		}
 	case holdings.PersistProvisional:
-		switch err := writeProvisional(s.cfg.DataDir, e.Early); {
-		case err != nil && e.Next != nil:
-			return next, err
-		case err != nil: // the file on disk still lists a dropped keyspace, so a restart could resurrect it
-			s.failDataDir(err)
+		if e.Next != nil {
+			return task{in: e.Next}, s.provisional.save(e.Early)
 		}
-		return task{in: e.Next}, nil
+		if err := s.provisional.saveEventually(e.Early); err != nil {
+			s.failDataDir(err) // the file on disk still lists a dropped keyspace, so a restart could resurrect it
+		}
 	case holdings.Confirm:
 		r := s.Get(e.ID.Name)
 		r.Keyspace.SetProvisional(r.claimed.Load())

@@ -8,12 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // The files that a Set keeps in the data directory.
@@ -75,35 +73,6 @@ func (s *selection) update(next holdings.Changes) error {
 		}
 	}
 	s.changes = next
-	return nil
-}
-
-// readProvisional returns the IDs that writeProvisional persisted in dir.
-func readProvisional(dir string) (ids []holdings.ID, err error) {
-	b, err := readOptional(dir, provisionalFile)
-	if err != nil {
-		return nil, fmt.Errorf("read the list of keyspaces that this node created before it reached its cluster: %w", err)
-	}
-	for _, text := range strings.Fields(string(b)) {
-		if id, err := system.ParseID(text); err == nil {
-			ids = append(ids, id)
-		}
-	}
-	return ids, nil
-}
-
-// writeProvisional persists the IDs of the provisional keyspaces, unless dir is "".
-func writeProvisional(dir string, ids []holdings.ID) error {
-	if dir == "" {
-		return nil
-	}
-	var text strings.Builder
-	for _, id := range ids {
-		text.WriteString(id.String() + "\n")
-	}
-	if err := durable.ReplaceFile(filepath.Join(dir, provisionalFile), []byte(text.String())); err != nil {
-		return fmt.Errorf("save the list of keyspaces that this node created before it reached its cluster: %w", err)
-	}
 	return nil
 }
 

@@ -82,6 +82,9 @@ func (s *Set) Tick(ctx context.Context) {
 		}
 	}
 	s.updateSeeking(ctx)
+	if err := s.provisional.retry(); err != nil {
+		s.failDataDir(err)
+	}
 	s.confirmUnshared(ctx)
 	s.settleClaims(ctx, nil)
 	s.warnUnverified(now)
