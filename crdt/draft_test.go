@@ -515,6 +515,24 @@ func TestHiddenValueOfMap(t *testing.T) {
 	}
 }
 
+// A capacity that has expired with its key may arrive after the key was created again.
+func TestExpiredLogCap(t *testing.T) {
+	r := NewReplica(State{Inc: 1, Cells: NewMapCells(), Clock: NewClock()})
+	change(t, r, 1, func(d *Draft) error { return d.LogCap("log", 1) })
+	visible := func(c *Cell) bool { return c.Path != capPath }
+	for i := range HLC(3) {
+		d := r.Draft(2+i, visible)
+		if err := d.LogAppend("log", nil); err != nil {
+			t.Fatal(err)
+		}
+		r.Commit(d)
+	}
+	shown := slices.DeleteFunc(slices.Collect(cellsOf(r, "log")), func(c *Cell) bool { return !visible(c) })
+	if got := len(LogEntries(slices.Values(shown))); got != 3 {
+		t.Errorf("the log has %d entries, want 3", got)
+	}
+}
+
 // countingCells counts the calls to Add and Replace.
 type countingCells struct {
 	*MapCells

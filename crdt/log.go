@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
+	"slices"
 )
 
 // Cell paths of a log.
@@ -71,6 +72,7 @@ func (d *Draft) trimLog(key string, more int) error {
 	if log == nil {
 		log = &draftLog{entries: d.countCells(key, KindLog) - len(caps)}
 	}
+	caps = slices.DeleteFunc(caps, func(c *Cell) bool { return !d.isNew(c) && !d.visible(c) }) // they have expired with the key
 	n := min(max(log.entries+more-logCap(caps), 0), MaxRemoves-len(d.removed))
 	if n > len(log.oldest) {
 		// Each search first skips the entries that the draft has removed. Reading as many
