@@ -74,7 +74,7 @@ func (s *State) IsEarly(name string) bool {
 	return r != nil && r.provisional
 }
 
-// WasEarly reports whether id is in the list that [PersistProvisional] last wrote. The
+// WasEarly reports whether id is in the list of the latest [PersistProvisional]. The
 // list holds the keyspaces that were created before the keyspace registry had synced.
 func (s *State) WasEarly(id ID) bool { return slices.Contains(s.provisional, id) }
 
