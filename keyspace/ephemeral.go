@@ -63,15 +63,14 @@ func (r *ownEphemerals) add(c *crdt.Cell) {
 	}
 }
 
-// remove records that c is no longer live. A removal by this node is final. After a
-// removal by another node, c is remembered, because that node may have
-// wrongly garbage-collected it.
-func (r *ownEphemerals) remove(c *crdt.Cell, local bool, nowMs int64) {
+// remove records that c is no longer live. A removal by a client is final. After any
+// other removal, c is remembered, because a peer may have wrongly garbage-collected it.
+func (r *ownEphemerals) remove(c *crdt.Cell, byClient bool, nowMs int64) {
 	if !c.Ephemeral() || !r.cells.Has(c.Dot) {
 		return
 	}
 	r.cells.Delete(c.Dot)
-	if local || len(r.removed) >= maxKeptRemoved {
+	if byClient || len(r.removed) >= maxKeptRemoved {
 		return
 	}
 	if r.restorable == nil {

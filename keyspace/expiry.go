@@ -164,7 +164,9 @@ func (k *Keyspace) expire(now time.Time, alone bool) {
 	var dots []crdt.Dot
 	for _, c := range collect {
 		again := true // if another node must remove c, check later that it has
-		if k.collects(c, chosen && (alone || c.Expires <= peerMs)) {
+		confirmed := alone || c.Expires <= peerMs
+		copied := c.Flags&crdt.FlagKeyTTL != 0 // another clock may have set the deadline
+		if k.collects(c, chosen && confirmed) && (confirmed || !copied) {
 			var garbage []crdt.Dot
 			garbage, again = k.garbageOf(c)
 			dots = append(dots, garbage...)

@@ -35,6 +35,7 @@ type lifetimes struct {
 	monoMs     int64   // monotonic time of the last tick, in ms since the keyspace was opened
 
 	tracked         int   // number of cells in byOwner
+	ephemeral       int   // number of those that are ephemeral
 	hiddenBytes     int64 // size of the cells in hidden
 	hiddenPermanent int   // number of cells in hidden that have no TTL and are not ephemeral
 }
@@ -102,6 +103,7 @@ func (l *lifetimes) add(c *crdt.Cell, nowMs int64, owner crdt.OwnerState) {
 	cells.count++
 	if c.Ephemeral() {
 		cells.ephemeral.Set(c.Dot.Seq, c)
+		l.ephemeral++
 	}
 	l.tracked++
 	l.set(c, crdt.Visible(c, nowMs, owner))
@@ -141,7 +143,10 @@ func (l *lifetimes) remove(c *crdt.Cell) {
 		return
 	}
 	cells := l.byOwner[c.Dot.Inc]
-	cells.ephemeral.Delete(c.Dot.Seq)
+	if c.Ephemeral() {
+		cells.ephemeral.Delete(c.Dot.Seq)
+		l.ephemeral--
+	}
 	if cells.count--; cells.count == 0 {
 		delete(l.byOwner, c.Dot.Inc)
 	}
@@ -236,6 +241,15 @@ func (l *lifetimes) nextDue() (ms int64, ok bool) {
 
 // retryCollect schedules another collection attempt for c at the given time.
 func (l *lifetimes) retryCollect(c *crdt.Cell, at int64) { l.garbage.add(dueCell{at: at, dot: c.Dot}) }
+
+// hasEphemeralsOfOthers reports whether a writer other than self has an ephemeral cell.
+func (l *lifetimes) hasEphemeralsOfOthers(self crdt.Inc) bool {
+	if l.ephemeral == 0 {
+		return false
+	}
+	own := l.byOwner[self]
+	return own == nil || own.ephemeral.Len() < l.ephemeral
+}
 
 // ownedBy returns the ephemeral cells of inc in ascending dot order.
 func (l *lifetimes) ownedBy(inc crdt.Inc) []*crdt.Cell {

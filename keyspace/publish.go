@@ -59,8 +59,8 @@ func (k *Keyspace) publishChanges(now time.Time) (after afterUnlock) {
 		if k.rep.Replica().Annotated() && !k.annotated.Load() {
 			k.annotated.Store(true)
 		}
+		k.trackEphemeral(ch, now.UnixMilli()) // before publish reorders the cells
 		k.publish(ch, now.UnixMilli())
-		k.trackEphemeral(ch, now.UnixMilli())
 		k.trackBounded(ch.Added, ch.Removed)
 		after.rejected = slices.Clone(ch.Rejected)
 		after.toValidate = k.cellsToValidate(ch.Added)
@@ -128,6 +128,13 @@ func (k *Keyspace) trackEphemeral(ch *crdt.Changes, nowMs int64) {
 	for _, c := range ch.Added {
 		if c.Dot.Inc == inc {
 			k.ephemerals.add(c)
+		}
+	}
+	for _, run := range ch.Runs {
+		if run.Author != "" { // garbage collection has no author
+			for _, c := range ch.Removed[run.FirstRemoved:run.EndRemoved] {
+				k.ephemerals.remove(c, true, nowMs)
+			}
 		}
 	}
 	for _, c := range ch.Removed {

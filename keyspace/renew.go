@@ -53,9 +53,9 @@ func (k *Keyspace) Cause() Cause {
 // process dead, the caller need not. Renew then also restores the ephemeral cells that
 // those nodes hid or garbage-collected.
 //
-// Renew cannot tell such garbage collection from a user's delete that arrived at about
-// the same time, as after a partition, so it may restore a deleted cell. It does not
-// restore a cell that was removed more than a minute earlier, or that would hide a value
+// Anti-entropy does not say why a cell was removed, so after a partition Renew may restore
+// a cell that a client has deleted. It does not restore a cell whose deletion arrived as an op
+// with an author, that was removed more than a minute earlier, or that would hide a value
 // written since.
 //
 // Bounded counter quota moves to the new incarnation only for CauseAge. With any other

@@ -80,6 +80,17 @@ func (p *pair) move(from *Keyspace, to gossip.PeerID, dest *Keyspace, name gossi
 	return ok
 }
 
+// collect makes b garbage-collect the cells of key, as it would if their writer had ended.
+func (p *pair) collect(key string) {
+	p.b.drive(p.now, func() {
+		var dots []crdt.Dot
+		for c := range p.b.index.Ascend(key, "") {
+			dots = append(dots, c.Dot)
+		}
+		p.b.remove(p.now, dots)
+	})
+}
+
 func get(t *testing.T, k *Keyspace, key string) string {
 	t.Helper()
 	e, err := k.Get(t.Context(), key, nil)
@@ -112,7 +123,7 @@ func TestRenewRestoresOnlyWhenClosed(t *testing.T) {
 			p := newPair(t)
 			put(t, p.a, "svc", "a", &client.PutOptions{Ephemeral: true})
 			p.run(time.Second)
-			mustDelete(t, p.b, "svc")
+			p.collect("svc")
 			p.run(time.Second)
 			next := incA + 1
 			p.a.env.Owners.Set(next, Owner{Name: "a"})
@@ -124,6 +135,32 @@ func TestRenewRestoresOnlyWhenClosed(t *testing.T) {
 	})
 }
 
+// A key that a client of another node has deleted is not restored.
+func TestRenewKeepsDeletesOfPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		want := map[string]string{"deleted": "", "batch/1": "", "batch/2": "", "overwritten and deleted": "", "collected": "a"}
+		for key := range want {
+			put(t, p.a, key, "a", &client.PutOptions{Ephemeral: true})
+		}
+		p.run(time.Second)
+		p.collect("collected")
+		mustDelete(t, p.b, "deleted")
+		put(t, p.b, "overwritten and deleted", "b", nil)
+		mustDelete(t, p.b, "overwritten and deleted")
+		batch := []client.Change{{Verb: client.VerbDelete, Key: "batch/2"}, {Verb: client.VerbDelete, Key: "batch/1"}}
+		if _, err := p.b.Update(t.Context(), batch, nil); err != nil {
+			t.Fatal(err)
+		}
+		p.run(time.Second)
+		p.a.env.Owners.Set(incA+1, Owner{Name: "a"})
+		p.b.env.Owners.Set(incA+1, Owner{Name: "a"})
+		p.a.Renew(p.now, incA+1, CauseClosed)
+		p.run(time.Second)
+		p.check("after the renewal", want)
+	})
+}
+
 // A key that its owner deletes after a premature garbage collection is not restored.
 func TestRenewKeepsOwnDeletes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -132,7 +169,7 @@ func TestRenewKeepsOwnDeletes(t *testing.T) {
 		for key := range want {
 			put(t, p.a, key, "a", ephemeral)
 			p.run(time.Second)
-			mustDelete(t, p.b, key)
+			p.collect(key)
 			p.run(time.Second)
 		}
 		mustDelete(t, p.a, "deleted")
@@ -181,7 +218,7 @@ func TestRenewKeepsLaterChanges(t *testing.T) {
 					p.run(time.Second)
 				}
 				update(p.a, tc.collected, true)
-				mustDelete(t, p.b, "k")
+				p.collect("k")
 				p.run(time.Second)
 				writer := p.a
 				if tc.byPeer {

@@ -172,6 +172,10 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 		k.mu.Unlock()
 		return err
 	}
+	if name == "" && !k.isSystem() && k.lifetimes.hasEphemeralsOfOthers(k.rep.Replica().Inc()) {
+		// If the change removes such a cell, its owner must not take that for garbage collection.
+		name = author.Author{Node: k.env.Name}.String()
+	}
 	k.local, k.author = true, by
 	k.rep.SetAuthor(name)
 	err := change(k.env.Clock.Now(now))

@@ -65,3 +65,27 @@ func TestFastClockDeletesNothing(t *testing.T) {
 		}
 	})
 }
+
+// An element inherits the deadline that another node has set. Its writer's fast clock does not delete it.
+func TestFastClockKeepsOwnElement(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Agents: 2})
+		fast, right := all[0], all[1]
+		fast.Stop()
+		fast.SkewClock(5 * time.Minute)
+		fast.Start()
+		create := []client.Change{{Verb: client.VerbSetAdd, Key: "k", Path: []string{"first"}}, {Verb: client.VerbExpire, Key: "k", TTL: 6 * time.Minute}}
+		if _, err := open(t, right, "ks").Update(t.Context(), create, nil); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.AwaitConverged(t, "ks", all...)
+		if _, err := client.SetOf(open(t, fast, "ks"), "k").Add(t.Context(), "second"); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Settle(4 * time.Minute)
+		if n, err := client.SetOf(open(t, right, "ks"), "k").Len(t.Context()); n != 2 || err != nil {
+			t.Errorf("before the TTL has elapsed: got %d elements, %v; want 2", n, err)
+		}
+	})
+}
