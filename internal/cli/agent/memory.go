@@ -49,7 +49,17 @@ func setMemoryLimit(limit int64, lookupEnv func(string) (string, bool)) {
 		debug.SetMemoryLimit(math.MaxInt64)
 		return
 	}
-	debug.SetMemoryLimit(limit / 10 * 9) // leave 10% for memory that the Go runtime does not track
+	debug.SetMemoryLimit(runtimeLimit(limit))
+}
+
+// residentBinary is about how much of the executable a busy agent has in memory.
+const residentBinary = 40 << 20
+
+// runtimeLimit returns the part of limit that the Go runtime may use. It leaves a tenth for memory
+// that the runtime does not track, or more if the executable needs that. It leaves at most a sixth,
+// because a node accepts data up to three quarters of the limit, and needs space for garbage.
+func runtimeLimit(limit int64) int64 {
+	return limit - max(limit/10, min(residentBinary, limit/6))
 }
 
 // containerMemory returns the lowest memory.max of this process's cgroup (v2) and its

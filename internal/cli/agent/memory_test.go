@@ -61,3 +61,11 @@ func TestContainerMemory(t *testing.T) {
 		})
 	}
 }
+
+func TestRuntimeLimitLeavesSpaceForTheBinary(t *testing.T) {
+	for limit, want := range map[int64]int64{96: 80, 256: 216, 400: 360, 10_000: 9000} { // in MiB
+		if got := runtimeLimit(limit << 20); got != want<<20 {
+			t.Errorf("runtimeLimit(%d MiB) = %d MiB, want %d", limit, got>>20, want)
+		}
+	}
+}
