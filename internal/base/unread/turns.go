@@ -54,21 +54,49 @@ func (b *Budget) BeginEncoding(size int64) (end func()) {
 	}
 }
 
-// maxScans is how many large replies may be collected at once.
-const maxScans = 2
+// MaxScans is how many large replies may be collected at once.
+const MaxScans = 2
 
-// BeginScan waits until the caller may collect further pages of a large reply. A node without a
-// replica receives a copy of each page, so every reader of a range would otherwise hold all of it.
-// Unless BeginScan fails, the caller must call end after the last page.
-func (b *Budget) BeginScan(ctx context.Context) (end func(), err error) {
-	if b.MaxMemory() <= 0 {
-		return func() {}, nil
+// A Scan is one read that collects its reply in several calls. A node without a replica receives a
+// copy of each part, so large scans take turns: otherwise every reader of a range would hold all of it.
+//
+// The zero Scan is ready for use. A Scan is not safe for concurrent use.
+type Scan struct {
+	size  int
+	turns chan struct{} // Budget.scans while the scan has a turn, and otherwise nil
+}
+
+// Add counts size more bytes as collected.
+func (s *Scan) Add(size int) { s.size += size }
+
+// NeedsTurn reports whether the scan is large and has no turn yet.
+func (s *Scan) NeedsTurn() bool { return s.size >= MinEncodingSize && s.turns == nil }
+
+// HasTurn reports whether the scan makes other scans wait.
+func (s *Scan) HasTurn() bool { return s.turns != nil }
+
+// End releases the scan's turn, if it has one, and resets the scan. Call it once the collected
+// values have been encoded or dropped. If the turn ended with the last page, the replies that
+// wait for [Budget.BeginEncoding] would accumulate without a bound.
+func (s *Scan) End() {
+	if s.turns != nil {
+		<-s.turns
 	}
-	b.scansOnce.Do(func() { b.scans = make(chan struct{}, maxScans) })
+	*s = Scan{}
+}
+
+// AwaitTurn waits until s may collect more. Only a large scan in a process with a memory limit has
+// to wait. The caller must call [Scan.End] before it waits for a client or for a change.
+func (b *Budget) AwaitTurn(ctx context.Context, s *Scan) error {
+	if !s.NeedsTurn() || b.MaxMemory() <= 0 {
+		return nil
+	}
+	b.scansOnce.Do(func() { b.scans = make(chan struct{}, MaxScans) })
 	select {
 	case b.scans <- struct{}{}:
-		return func() { <-b.scans }, nil
+		s.turns = b.scans
+		return nil
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return ctx.Err()
 	}
 }

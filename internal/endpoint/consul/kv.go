@@ -41,25 +41,38 @@ func entryJSONOf(e *client.StrongEntry) entryJSON {
 // An entryList is a handler's result that is sent as a JSON array. It can be as large as the keyspace.
 type entryList []client.StrongEntry
 
-// size returns the approximate size of the JSON array.
-func (l entryList) size() (n int) {
+// size returns the approximate size of the JSON array, with or without indentation.
+func (l entryList) size(pretty bool) (n int) {
 	for i := range l {
 		n += 128 + len(l[i].Key) + base64.StdEncoding.EncodedLen(len(l[i].Value))
+	}
+	if pretty {
+		n += 96 * len(l)
 	}
 	return n
 }
 
-// reply encodes one entry at a time, because json.Marshal needs several times the size of its result.
-func (l entryList) reply() reply {
-	body := append(make([]byte, 0, l.size()), '[')
+// reply encodes one entry at a time, because json.Marshal and json.Indent need several times the size
+// of their result. l must not be empty.
+func (l entryList) reply(pretty bool) reply {
+	separator, end := "", "]"
+	if pretty {
+		separator, end = "\n"+indent, "\n]\n"
+	}
+	body := append(make([]byte, 0, l.size(pretty)), '[')
 	for i := range l {
 		if i > 0 {
 			body = append(body, ',')
 		}
-		entry, _ := json.Marshal(entryJSONOf(&l[i])) // an entryJSON always marshals
-		body = append(body, entry...)
+		var entry []byte // an entryJSON always marshals
+		if pretty {
+			entry, _ = json.MarshalIndent(entryJSONOf(&l[i]), indent, indent)
+		} else {
+			entry, _ = json.Marshal(entryJSONOf(&l[i]))
+		}
+		body = append(append(body, separator...), entry...)
 	}
-	return reply{contentType: typeJSON, body: append(body, ']')}
+	return reply{contentType: typeJSON, body: append(body, end...)}
 }
 
 func getKeys(r *request) (any, error) {

@@ -61,7 +61,7 @@ func (q *keyQuery) run() (entries []client.StrongEntry, index uint64, err error)
 	res, err := q.read()
 	changed := err == nil && q.changedSinceIndex(res)
 	if err == nil && !changed {
-		res, changed, err = q.awaitChange(res)
+		res, changed, err = q.awaitChange(res.revision, len(res.entries))
 	}
 	switch {
 	case q.isExistingKey(res):
@@ -107,27 +107,32 @@ func (q *keyQuery) mayHaveLostKeys(revision uint64) bool {
 	return false
 }
 
-// awaitChange blocks until the keys differ from the result old, or until the query's
-// wait has passed. It returns the latest result.
-func (q *keyQuery) awaitChange(old keyResult) (res keyResult, changed bool, err error) {
+// awaitChange blocks until the keys differ from the count keys that the query had at the given
+// revision, or until the query's wait has passed. It returns the latest result. It retains no result
+// while it blocks, because the values may be this query's own copies.
+func (q *keyQuery) awaitChange(revision uint64, count int) (keyResult, bool, error) {
 	deadline := time.Now().Add(q.wait)
-	for res = old; ; {
+	q.scan.End()
+	for seen := revision; ; {
 		until := deadline
 		if q.consistent && time.Until(deadline) > confirmInterval {
 			until = time.Now().Add(confirmInterval)
 		}
-		seen := res.revision
 		changedAt, waitErr := q.feed(seen).Await(q.ctx, until)
-		if res, err = q.read(); err != nil {
+		res, err := q.read()
+		if err != nil {
 			return res, false, err
 		}
-		changed = len(res.entries) != len(old.entries) || res.writtenAfter(old.revision)
+		changed := len(res.entries) != count || res.writtenAfter(revision)
 		if changed || !time.Now().Before(deadline) {
 			return res, changed, nil
 		}
-		if (changedAt != 0 || waitErr != nil) && res.revision <= seen { // the next wait would end immediately too
+		q.scan.End()
+		advanced := res.revision > seen
+		seen = res.revision
+		if (changedAt != 0 || waitErr != nil) && !advanced { // the next wait would end immediately too
 			if err := wait.Sleep(q.ctx, rereadDelay); err != nil {
-				return res, false, err
+				return keyResult{}, false, err
 			}
 		}
 	}
@@ -185,8 +190,7 @@ func (q *keyQuery) read() (keyResult, error) { return q.readStrong(q.stale) }
 // readStrong is like read. If local is set, it accepts a stale result. All pages come from one
 // revision.
 func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
-	call, end := strongkv.Throttle(q.api.UnreadReplies(), q.callStrong)
-	defer end()
+	call := strongkv.Throttle(q.api.UnreadReplies(), &q.scan, q.callStrong)
 	for _, span := range q.readableSpans() {
 		if span.KeysOnly, span.Revision = q.keysOnly, res.revision; q.skipsFolders() {
 			span.Limit = firstFolderPage
@@ -199,7 +203,6 @@ func (q *keyQuery) readStrong(local bool) (res keyResult, err error) {
 			return keyResult{}, err
 		}
 	}
-	end() // checking the fences may wait for the leader
 	res.entries = slices.DeleteFunc(res.entries, func(e client.StrongEntry) bool {
 		_, mounted := q.mounts.of(e.Key)
 		return mounted || isFence(e.Key, e.LockIndex)

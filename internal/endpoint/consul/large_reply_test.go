@@ -1,12 +1,18 @@
 package consul
 
 import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/unread"
+	"github.com/meshkv/meshkv/internal/base/unread/unreadtest"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
 )
 
 func TestLargeReplyWaitsToBeEncoded(t *testing.T) {
@@ -26,4 +32,97 @@ func TestLargeReplyWaitsToBeEncoded(t *testing.T) {
 		endOther()
 		a.woken(large, time.Second, `200 ..."dir/large"..."dir/small"...`)
 	})
+}
+
+// startForwarder returns a server, and an agent without replicas. The prefix dir/ has several pages.
+func startForwarder(t *testing.T, c *nodetest.Cluster) (server, forwarder *agent) {
+	all := startAgents(t, c, nodetest.Shape{Servers: 1, Agents: 1, Configure: func(cfg *node.Config) {
+		cfg.MaxMemory = 16 << 30
+		if !cfg.Server {
+			cfg.Keyspaces = []string{"other"}
+		}
+	}})
+	for i := range largeValues {
+		all[0].expect(fmt.Sprintf("PUT kv/dir/%d %s", i, strings.Repeat("x", largeValueSize)), "200 true")
+	}
+	return all[0], all[1]
+}
+
+const largeValues, largeValueSize = 10, 500_000
+
+func TestLargeReadKeepsItsTurnUntilEncoded(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		server, forwarder := startForwarder(t, c)
+		server.mustMove("app/")
+		for i := range 10 {
+			server.expect(fmt.Sprintf("PUT kv/app/%d %s", i, strings.Repeat("x", 60_000)), "200 true")
+		}
+		nodetest.Settle(time.Second)
+		for _, read := range []struct {
+			at     *agent
+			prefix string
+			turns  int
+		}{{forwarder, "dir/", 1}, {forwarder, "app/", 1}, {server, "app/", 0}} {
+			budget := read.at.Node.API().UnreadReplies()
+			endOther := budget.BeginEncoding(unread.DefaultLimit)
+			done := make(chan response, 1)
+			go func() { done <- read.at.do("GET kv/" + read.prefix + "?recurse") }()
+			nodetest.Settle(time.Second)
+			if got := unreadtest.TurnsInUse(budget); got != read.turns {
+				t.Errorf("%s at %s: %d turns are in use before encoding, want %d", read.prefix, read.at.Node.Name(), got, read.turns)
+			}
+			endOther()
+			if r := <-done; r.status != 200 || unreadtest.TurnsInUse(budget) != 0 {
+				t.Errorf("%s at %s: got status %d, want 200 and no turn in use", read.prefix, read.at.Node.Name(), r.status)
+			}
+		}
+
+		_, release := unreadtest.TakeTurns(forwarder.Node.API().UnreadReplies())
+		time.AfterFunc(2*moveTimeout, release)
+		if r := forwarder.do("GET kv/app/?recurse"); r.status != 200 || r.took < moveTimeout {
+			t.Errorf("got status %d after %s, want 200 after a long wait for a turn", r.status, r.took)
+		}
+	})
+}
+
+func TestBlockedQueryRetainsNoValues(t *testing.T) {
+	liveHeap := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		const queries = 8
+		server, forwarder := startForwarder(t, c)
+		index := forwarder.do("GET kv/dir/?keys").index()
+		before := liveHeap()
+		done := make(chan response, queries)
+		for range queries {
+			go func() { done <- forwarder.do("GET kv/dir/?recurse&index=" + index) }()
+		}
+		nodetest.Settle(5 * time.Second)
+		if grown, all := liveHeap()-before, queries*largeValues*largeValueSize; grown > all/2 {
+			t.Errorf("the blocked queries retain %d bytes; their results have %d", grown, all)
+		}
+		if n := unreadtest.TurnsInUse(forwarder.Node.API().UnreadReplies()); n != 0 || len(done) > 0 {
+			t.Errorf("%d queries have a turn and %d have returned, want none", n, len(done))
+		}
+		server.expect("DELETE kv/dir/?recurse", "200 true")
+		for range queries {
+			forwarder.woken(done, 5*time.Second, "404")
+		}
+	})
+}
+
+func TestPrettyEntriesAreIndentedLikeOtherReplies(t *testing.T) {
+	list := entryList{{Key: "a", Value: []byte("1")}, {Key: "<b>"}}
+	var want bytes.Buffer
+	if err := json.Indent(&want, list.reply(false).body, "", indent); err != nil {
+		t.Fatal(err)
+	}
+	if got := string(list.reply(true).body); got != want.String()+"\n" {
+		t.Errorf("got\n%s\nwant\n%s", got, &want)
+	}
 }

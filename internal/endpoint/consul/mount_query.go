@@ -13,6 +13,8 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/node/api"
 )
 
 // foreignIndexWait limits how long a query waits with an index that is higher than this agent's.
@@ -70,12 +72,13 @@ func (q *keyQuery) runMounted() (mountedResult, error) {
 		timeout.Reset(min(q.wait, foreignIndexWait))
 	}
 	for seen := res.index; err == nil && res.index == seen; res, err = q.readMounted() {
+		q.scan.End() // res is dropped
 		select {
 		case <-changed:
 		case <-timeout.C:
 			return q.readMounted()
 		case <-ctx.Done():
-			return res, context.Cause(ctx)
+			return mountedResult{}, context.Cause(ctx)
 		}
 	}
 	return res, err
@@ -149,8 +152,6 @@ func (q *keyQuery) readOthers() (keyResult, error) {
 // both in the strong keyspace and in the eventual one. If the query is inside the mount and the
 // client may read nothing there, it is denied.
 func (q *keyQuery) readMount(m consulmount.Mount, inside bool) (pairs []consulmount.Pair, err error) {
-	ctx, cancel := context.WithTimeout(q.ctx, moveTimeout)
-	defer cancel()
 	var inner []string
 	for _, span := range q.readableSpans() {
 		if err := q.authorize(&client.StrongCall{Kind: client.CallRange, Range: &span}); err != nil {
@@ -164,7 +165,7 @@ func (q *keyQuery) readMount(m consulmount.Mount, inside bool) (pairs []consulmo
 		inner = []string{innerPrefix(m, q.key)}
 	}
 
-	ks := client.NewKeyspace(q.api, m.Keyspace)
+	ks := client.NewKeyspace(mountReader{q.api, q}, m.Keyspace)
 	add := func(e *client.Entry) {
 		if p, ok := m.Pair(e); ok && e.Type == client.TypeRegister && strings.HasPrefix(p.Key, q.key) {
 			pairs = append(pairs, p)
@@ -172,7 +173,7 @@ func (q *keyQuery) readMount(m consulmount.Mount, inside bool) (pairs []consulmo
 	}
 	if q.prefix {
 		for _, prefix := range inner {
-			for e, err := range ks.List(ctx, prefix, &client.ListOptions{KeysOnly: q.keysOnly, Seen: m.Copied}) {
+			for e, err := range ks.List(q.ctx, prefix, &client.ListOptions{KeysOnly: q.keysOnly, Seen: m.Copied}) {
 				if err != nil {
 					return nil, err
 				}
@@ -180,7 +181,7 @@ func (q *keyQuery) readMount(m consulmount.Mount, inside bool) (pairs []consulmo
 			}
 		}
 	} else if m.Check(&consulmount.Pair{Key: q.key}) == nil { // otherwise the key cannot exist
-		e, err := ks.Get(ctx, m.Stored(q.key), &client.GetOptions{After: m.Copied})
+		e, err := ks.Get(q.ctx, m.Stored(q.key), &client.GetOptions{After: m.Copied})
 		if err == nil {
 			add(&e)
 		} else if !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrWrongType) {
@@ -194,7 +195,39 @@ func (q *keyQuery) readMount(m consulmount.Mount, inside bool) (pairs []consulmo
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithTimeout(q.ctx, moveTimeout)
+	defer cancel()
 	return pairs, m.ReadFlags(ctx, unchecked, pairs)
+}
+
+// A mountReader is the client.Caller through which a query reads a mounted keyspace.
+type mountReader struct {
+	*api.Server // with the client's permissions
+	query       *keyQuery
+}
+
+// Call limits each call to moveTimeout, which excludes the wait for the scan's turn. A local replica
+// shares its values with the reply, so its readers never wait for reads that depend on other nodes.
+func (r mountReader) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	scan := &r.query.scan
+	if scan.NeedsTurn() && forwards(r.query.server.node.API(), c.Keyspace) {
+		if err := r.UnreadReplies().AwaitTurn(ctx, scan); err != nil {
+			return client.Reply{}, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	defer cancel()
+	reply, err := r.Server.Call(ctx, c)
+	for i := range reply.Entries {
+		scan.Add(len(reply.Entries[i].Key) + len(reply.Entries[i].Value))
+	}
+	return reply, err
+}
+
+// forwards reports whether the node reads an eventual keyspace from other nodes.
+func forwards(node client.Caller, keyspace string) bool {
+	_, err := node.Call(op.NonBlocking, &client.Call{Op: client.OpGet, Keyspace: keyspace, Key: "-"})
+	return err == op.ErrWouldBlock
 }
 
 // number merges the keys of the mounts with those of the strong keyspace, and returns the index of

@@ -146,6 +146,9 @@ func (r *request) withMounts(serve func(mounts) (any, error)) (any, error) {
 	for delay := minMoveBackoff; ; delay = backoff.Next(delay, minMoveBackoff, maxMoveBackoff) {
 		r.ctx, r.wait = outer, max(time.Until(end), 0)
 		result, err := r.attempt(serve)
+		if err != nil {
+			r.scan.End()
+		}
 		switch {
 		case errors.Is(err, errReroute):
 			giveUp = time.Time{}

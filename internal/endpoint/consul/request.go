@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/fairshare"
 	"github.com/meshkv/meshkv/internal/base/jsonlimit"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -53,7 +54,8 @@ type request struct {
 	wait              time.Duration
 	stale, consistent bool
 
-	reserved int64 // bytes counted in Server.bodyBytes
+	reserved int64       // bytes counted in Server.bodyBytes
+	scan     unread.Scan // counts the keys that were read for the response, until it is encoded
 }
 
 // serve checks the request and calls its handler. The route may be nil.

@@ -18,6 +18,8 @@ import (
 const (
 	typeJSON = "application/json"
 	typeText = "text/plain; charset=utf-8"
+
+	indent = "    " // of JSON with ?pretty
 )
 
 // A reply is a handler's result that is already encoded.
@@ -35,9 +37,10 @@ func jsonReply(status int, v any) (reply, error) {
 
 // encode converts a handler's results to a response, and sets the response's headers.
 func (r *request) encode(result any, err error) (status int, body []byte) {
+	needsIndent := r.params.Has("pretty")
 	if entries, ok := result.(entryList); ok {
-		defer r.server.node.API().UnreadReplies().BeginEncoding(int64(entries.size()))()
-		result = entries.reply()
+		defer r.server.node.API().UnreadReplies().BeginEncoding(int64(entries.size(needsIndent)))()
+		result, needsIndent = entries.reply(needsIndent), false
 	}
 	out, encoded := result.(reply)
 	if err == nil && !encoded && result != nil {
@@ -46,9 +49,9 @@ func (r *request) encode(result any, err error) (status int, body []byte) {
 	if err != nil {
 		out = errorReply(err)
 	}
-	if out.contentType == typeJSON && r.params.Has("pretty") {
+	if out.contentType == typeJSON && needsIndent {
 		var indented bytes.Buffer
-		_ = json.Indent(&indented, out.body, "", "    ") // cannot fail: the body is valid JSON
+		_ = json.Indent(&indented, out.body, "", indent) // cannot fail: the body is valid JSON
 		out.body = append(indented.Bytes(), '\n')
 	}
 	if out.contentType != "" {

@@ -125,9 +125,11 @@ func (s *Server) serveHTTP(w http.ResponseWriter, hr *http.Request) {
 	route, arg := s.routes.find(hr.URL.Path)
 	r := &request{server: s, http: hr, ctx: hr.Context(), header: w.Header(), writer: w, arg: arg}
 	defer func() { r.bodyShare().Add(-r.reserved) }()
+	defer r.scan.End() // net/http recovers from a panic in a handler
 
 	result, err := r.serve(route)
 	status, body := r.encode(result, err)
+	r.scan.End()
 	// Ignore both errors. They mean that the client has disconnected.
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout))
 	w.WriteHeader(status)

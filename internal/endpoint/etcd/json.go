@@ -129,16 +129,25 @@ func (g *gateway) serveUnary(w http.ResponseWriter, r *http.Request, d *grpc.Met
 		fail(w, err)
 		return
 	}
-	size := rangeSize(out) * 3 / 2 // for base64 and the names of the fields
-	end := g.s.opts.API.UnreadReplies().BeginEncoding(size)
-	text, err := marshalOptions.MarshalAppend(make([]byte, 0, size), messageOf(out))
-	end()
+	text, err := g.encode(out)
 	if err != nil {
 		fail(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(text) // an error means that the client has disconnected
+}
+
+// encode returns the JSON for the result of a unary method.
+func (g *gateway) encode(out any) ([]byte, error) {
+	reply, ok := out.(*rangeReply)
+	if !ok {
+		return marshalOptions.Marshal(messageOf(out))
+	}
+	defer reply.endScan()
+	size := reply.size() * 3 / 2 // for base64 and the names of the fields
+	defer g.s.opts.API.UnreadReplies().BeginEncoding(size)()
+	return marshalOptions.MarshalAppend(make([]byte, 0, size), messageOf(reply.response))
 }
 
 func decode(body []byte, in any) error {

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/unread"
 )
 
 type kvService struct {
@@ -16,10 +17,29 @@ type kvService struct {
 
 // Range implements etcdserverpb.KVServer.
 func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	var scan unread.Scan
+	defer scan.End()
+	return s.readRange(ctx, &scan, r)
+}
+
+// serveRange is Range for a client. The read keeps its turn until the response has been encoded.
+func (s *kvService) serveRange(ctx context.Context, r *pb.RangeRequest) (_ *rangeReply, err error) {
+	out := new(rangeReply)
+	if out.response, err = s.readRange(ctx, &out.scan, r); err != nil {
+		out.endScan()
+		return nil, err
+	}
+	if out.scan.HasTurn() {
+		context.AfterFunc(ctx, out.endScan) // gRPC does not promise to encode the response of a failed stream
+	}
+	return out, nil
+}
+
+func (s *kvService) readRange(ctx context.Context, scan *unread.Scan, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if err := checkRange(r); err != nil {
 		return nil, err
 	}
-	read, revision, err := s.store(ctx).read(ctx, txnGetOf(r), r.Serializable)
+	read, revision, err := s.store(ctx).read(ctx, scan, txnGetOf(r), r.Serializable)
 	if err != nil {
 		return nil, grpcError(err)
 	}

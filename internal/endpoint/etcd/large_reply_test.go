@@ -6,8 +6,10 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"github.com/meshkv/meshkv/internal/base/unread"
+	"github.com/meshkv/meshkv/internal/base/unread/unreadtest"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -35,6 +37,39 @@ func TestLargeReplyWaitsToBeEncoded(t *testing.T) {
 			endOther()
 			if size := <-done; size < unread.MinEncodingSize {
 				t.Errorf("%s: got %d bytes, want the value", name, size)
+			}
+		}
+	})
+}
+
+func TestLargeReadKeepsItsTurnUntilEncoded(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const valueSize = 1 << 20
+		cfg := strongNode()
+		cfg.MaxMemory = 16 << 30
+		n, conn := watchNode(t, cluster, cfg)
+		keys := []string{"a1", "a2", "a3", "a4", "a5", "a6"} // more than a page
+		for _, key := range keys {
+			conn.put(t, strings.Repeat("x", valueSize), key)
+		}
+		budget := n.API().UnreadReplies()
+		for name, read := range map[string]func() (size int){
+			"gRPC": func() int {
+				out, _ := pb.NewKVClient(conn.ClientConn).Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}, grpc.MaxCallRecvMsgSize(1<<30))
+				return out.Size()
+			},
+			"JSON": func() int { return len(post(conn, "/v3/kv/range", `{"key": "YQ==", "range_end": "Yg=="}`)) },
+		} {
+			endOther := budget.BeginEncoding(unread.DefaultLimit)
+			done := make(chan int, 1)
+			go func() { done <- read() }()
+			nodetest.Settle(time.Second)
+			if got := unreadtest.TurnsInUse(budget); got != 1 {
+				t.Errorf("%s: %d turns are in use before encoding, want 1", name, got)
+			}
+			endOther()
+			if size := <-done; size < len(keys)*valueSize || unreadtest.TurnsInUse(budget) != 0 {
+				t.Errorf("%s: got %d bytes, want all values and no turn in use", name, size)
 			}
 		}
 	})

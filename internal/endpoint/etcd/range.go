@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
@@ -130,10 +131,10 @@ func inBounds(revision uint64, lo, hi int64) bool {
 }
 
 // read executes the range read get, fetching all pages at the same revision. It also
-// returns the keyspace's current revision.
-func (st *store) read(ctx context.Context, get *client.TxnGet, local bool) (read *client.TxnOpResult, revision uint64, err error) {
+// returns the keyspace's current revision. The caller must end the scan.
+func (st *store) read(ctx context.Context, scan *unread.Scan, get *client.TxnGet, local bool) (read *client.TxnOpResult, revision uint64, err error) {
 	for range maxRestarts {
-		read, revision, err = st.readOnce(ctx, get, local)
+		read, revision, err = st.readOnce(ctx, scan, get, local)
 		if get.Revision != 0 || !errors.Is(err, client.ErrCompacted) && !errors.Is(err, client.ErrFutureRevision) {
 			break
 		}
@@ -141,9 +142,8 @@ func (st *store) read(ctx context.Context, get *client.TxnGet, local bool) (read
 	return read, revision, err
 }
 
-func (st *store) readOnce(ctx context.Context, get *client.TxnGet, local bool) (*client.TxnOpResult, uint64, error) {
-	call, end := strongkv.Throttle(st.api.UnreadReplies(), st.call)
-	defer end()
+func (st *store) readOnce(ctx context.Context, scan *unread.Scan, get *client.TxnGet, local bool) (*client.TxnOpResult, uint64, error) {
+	call := strongkv.Throttle(st.api.UnreadReplies(), scan, st.call)
 	reply, err := call(ctx, &client.StrongCall{Kind: client.CallRange, Range: get, Local: local})
 	if err != nil {
 		return nil, 0, err

@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"runtime"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -43,8 +44,7 @@ type budgetCodec struct{ encoding.CodecV2 }
 
 func (c budgetCodec) Marshal(v any) (mem.BufferSlice, error) {
 	out := v.(outgoing)
-	defer out.to.api.UnreadReplies().BeginEncoding(rangeSize(out.message))()
-	data, err := c.CodecV2.Marshal(out.message)
+	data, err := c.encode(out)
 	for i, buffer := range data {
 		if hold := out.to.api.UnreadReplies().Hold(out.to.conn, buffer.Len()); hold != nil {
 			bytes := buffer.ReadOnlyData()
@@ -57,11 +57,36 @@ func (c budgetCodec) Marshal(v any) (mem.BufferSlice, error) {
 	return data, err
 }
 
-// rangeSize returns the approximate size of a response to Range, which can be as large as the
-// keyspace. It returns 0 for other messages, whose size is limited.
-func rangeSize(message any) (size int64) {
-	response, _ := message.(*pb.RangeResponse)
-	for _, kv := range response.GetKvs() {
+func (c budgetCodec) encode(out outgoing) (mem.BufferSlice, error) {
+	reply, ok := out.message.(*rangeReply)
+	if !ok {
+		return c.CodecV2.Marshal(out.message)
+	}
+	defer reply.endScan()
+	size := reply.size()
+	if size < unread.MinEncodingSize {
+		return c.CodecV2.Marshal(reply.response)
+	}
+	defer out.to.api.UnreadReplies().BeginEncoding(size)()
+	// gRPC's codec would encode the message twice, and copy the result to a pooled buffer.
+	data, err := reply.response.Marshal()
+	return mem.BufferSlice{mem.SliceBuffer(data)}, err
+}
+
+// A rangeReply is a response to Range that has yet to be encoded. Unlike other messages, it can be
+// as large as the keyspace.
+type rangeReply struct {
+	response *pb.RangeResponse
+	scan     unread.Scan
+	ended    sync.Once
+}
+
+// endScan must be called once the response has been encoded. It is safe for concurrent use.
+func (r *rangeReply) endScan() { r.ended.Do(r.scan.End) }
+
+// size returns the approximate size of the response.
+func (r *rangeReply) size() (size int64) {
+	for _, kv := range r.response.Kvs {
 		size += int64(64 + len(kv.Key) + len(kv.Value))
 	}
 	return size

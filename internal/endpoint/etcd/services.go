@@ -15,7 +15,7 @@ import (
 func (s *Server) registerServices(g *gateway) {
 	kv := &kvService{s}
 	g.registerAnnotated("KV", []method{
-		unary("Range", kv.Range), unary("Put", kv.Put), unary("DeleteRange", kv.DeleteRange),
+		unary("Range", kv.serveRange), unary("Put", kv.Put), unary("DeleteRange", kv.DeleteRange),
 		unary("Txn", kv.Txn), unary("Compact", kv.Compact),
 	}, serverStream("RangeStream", kv.RangeStream))
 

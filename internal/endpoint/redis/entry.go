@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -139,14 +140,43 @@ type collection struct {
 	names  []string
 	values [][]byte
 	bytes  int
+	scan   unread.Scan // must be ended if receive or throttle was called
 }
 
+// add appends an item, and fails if the collection then exceeds maxCollected.
 func (l *collection) add(name string, value []byte) error {
-	if l.bytes += 32 + len(name) + len(value); l.bytes > maxCollected {
+	l.append(name, value)
+	if l.bytes > maxCollected {
 		return errLongReply
 	}
-	l.names, l.values = append(l.names, name), append(l.values, value)
 	return nil
+}
+
+func (l *collection) append(name string, value []byte) {
+	l.bytes += 32 + len(name) + len(value)
+	l.names, l.values = append(l.names, name), append(l.values, value)
+}
+
+// receive is like add, for an item that c has just read from its keyspace.
+func (l *collection) receive(c *conn, name string, value []byte) error {
+	if err := l.add(name, value); err != nil {
+		return err
+	}
+	return l.throttle(c, len(name)+len(value))
+}
+
+// throttle counts size bytes that c has read for l, and waits until c may read more. A local replica
+// shares its values with l, so its readers never wait for reads that depend on other nodes.
+func (l *collection) throttle(c *conn, size int) error {
+	l.scan.Add(size)
+	if !l.scan.NeedsTurn() {
+		return nil
+	}
+	if c.hasSyncedReplica() {
+		l.scan.End() // check again after as many bytes
+		return nil
+	}
+	return c.server.api.UnreadReplies().AwaitTurn(c.calls, &l.scan)
 }
 
 // beginReply waits until the node has the memory to encode a reply with the items of l, and makes
@@ -157,15 +187,14 @@ func (l *collection) beginReply(c *conn) (end func()) {
 	return end
 }
 
-// collect returns all elements of a set, or all top-level values of a map.
-func (c *conn) collect(key string, t client.Type) (l collection, err error) {
-	err = c.elements(key, t, client.ElementsOptions{}, func(e *client.Element) error {
+// collect adds all elements of a set, or all top-level values of a map, to l.
+func (l *collection) collect(c *conn, key string, t client.Type) error {
+	return c.elements(key, t, client.ElementsOptions{}, func(e *client.Element) error {
 		if len(e.Path) > 1 {
 			return nil
 		}
-		return l.add(e.Path[0], e.Value)
+		return l.receive(c, e.Path[0], e.Value)
 	})
-	return l, err
 }
 
 // update applies changes atomically.

@@ -64,8 +64,9 @@ func hstrlen(c *conn, args [][]byte) {
 }
 
 func hgetall(c *conn, args [][]byte) {
-	l, err := c.collect(string(args[1]), client.TypeMap)
-	if err != nil {
+	var l collection
+	defer l.scan.End()
+	if err := l.collect(c, string(args[1]), client.TypeMap); err != nil {
 		c.replyErr(err)
 		return
 	}
@@ -78,21 +79,26 @@ func hgetall(c *conn, args [][]byte) {
 }
 
 func hkeys(c *conn, args [][]byte) {
-	l, err := c.collect(string(args[1]), client.TypeMap)
+	var l collection
+	defer l.scan.End()
+	err := c.elements(string(args[1]), client.TypeMap, client.ElementsOptions{}, func(e *client.Element) error {
+		if len(e.Path) > 1 {
+			return nil
+		}
+		return l.receive(c, e.Path[0], nil)
+	})
 	if err != nil {
 		c.replyErr(err)
 		return
-	}
-	for _, value := range l.values { // the reply omits them
-		l.bytes -= len(value)
 	}
 	defer l.beginReply(c)()
 	c.out.texts(l.names)
 }
 
 func hvals(c *conn, args [][]byte) {
-	l, err := c.collect(string(args[1]), client.TypeMap)
-	if err != nil {
+	var l collection
+	defer l.scan.End()
+	if err := l.collect(c, string(args[1]), client.TypeMap); err != nil {
 		c.replyErr(err)
 		return
 	}

@@ -49,6 +49,7 @@ func (c *conn) replyCount(n int, err error) {
 // if it is not found.
 func (c *conn) replyValues(names [][]byte, get func(name []byte) ([]byte, error)) {
 	var l collection
+	defer l.scan.End()
 	for _, name := range names {
 		value, err := get(name)
 		if isAbsent(err) {
@@ -57,7 +58,7 @@ func (c *conn) replyValues(names [][]byte, get func(name []byte) ([]byte, error)
 			value = []byte{}
 		}
 		if err == nil {
-			err = l.add("", value)
+			err = l.receive(c, "", value)
 		}
 		if err != nil {
 			c.replyErr(err)

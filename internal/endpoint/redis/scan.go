@@ -104,16 +104,15 @@ func parseScan(args [][]byte) (o scanOptions, err error) {
 	return o, nil
 }
 
-// replyScan replies to a SCAN with the next cursor and the items. An empty position
-// ends the scan.
-func (c *conn) replyScan(position string, all []string) {
+// replyCursor starts the reply to a SCAN with the next cursor. The array of items must follow.
+// An empty position ends the scan.
+func (c *conn) replyCursor(position string) {
 	next := uint64(0)
 	if position != "" {
 		next = c.server.cursors.put(position)
 	}
 	c.out.array(2)
 	c.out.text(strconv.FormatUint(next, 10))
-	c.out.texts(all)
 }
 
 func scan(c *conn, args [][]byte) {
@@ -142,7 +141,8 @@ func scan(c *conn, args [][]byte) {
 	if r.More || len(r.Entries) == o.count {
 		position = r.Entries[len(r.Entries)-1].Key
 	}
-	c.replyScan(position, keys)
+	c.replyCursor(position)
+	c.out.texts(keys)
 }
 
 // scanElements returns the handler of SSCAN or HSCAN.
@@ -153,7 +153,9 @@ func scanElements(t client.Type) func(*conn, [][]byte) {
 		if err == nil {
 			o, err = parseScan(args[3:])
 		}
-		var all []string
+		var l collection
+		defer l.scan.End()
+		withValues := t == client.TypeMap && !o.keys
 		var position string
 		if err == nil {
 			n := 0
@@ -164,17 +166,29 @@ func scanElements(t client.Type) func(*conn, [][]byte) {
 				if len(e.Path) > 1 || !rediscmd.Match(o.pattern, e.Path[0]) {
 					return nil
 				}
-				if all = append(all, e.Path[0]); t == client.TypeMap && !o.keys {
-					all = append(all, string(e.Value))
+				var value []byte
+				if withValues {
+					value = e.Value
 				}
-				return nil
+				l.append(e.Path[0], value) // COUNT limits the reply, rather than maxCollected
+				return l.throttle(c, len(e.Path[0])+len(value))
 			})
 		}
 		if err != nil {
 			c.replyErr(err)
 			return
 		}
-		c.replyScan(position, all)
+		defer l.beginReply(c)()
+		c.replyCursor(position)
+		if !withValues {
+			c.out.texts(l.names)
+			return
+		}
+		c.out.array(2 * len(l.names))
+		for i, name := range l.names {
+			c.out.text(name)
+			c.out.bulk(l.values[i])
+		}
 	}
 }
 
@@ -182,11 +196,12 @@ func keysLike(c *conn, args [][]byte) {
 	pattern := string(args[1])
 	prefix, _ := rediscmd.Literal(pattern)
 	var l collection
+	defer l.scan.End()
 	err := c.keysUnder(prefix, func(e *client.Entry) error {
 		if !rediscmd.Match(pattern, e.Key) {
 			return nil
 		}
-		return l.add(e.Key, nil)
+		return l.receive(c, e.Key, nil)
 	})
 	if err != nil {
 		c.replyErr(err)

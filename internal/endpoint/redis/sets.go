@@ -67,7 +67,9 @@ func srem(c *conn, args [][]byte) {
 }
 
 func smembers(c *conn, args [][]byte) {
-	l, err := c.collect(string(args[1]), client.TypeSet)
+	var l collection
+	defer l.scan.End()
+	err := l.collect(c, string(args[1]), client.TypeSet)
 	if err == nil {
 		defer l.beginReply(c)()
 	}
@@ -165,7 +167,9 @@ func (c *conn) randomElements(key string, n int, distinct bool) ([]string, error
 			return sample.Elements, nil
 		}
 	}
-	all, err := c.collect(key, client.TypeSet)
+	var all collection
+	defer all.scan.End()
+	err := all.collect(c, key, client.TypeSet)
 	names := all.names
 	if err != nil || len(names) == 0 {
 		return nil, err
@@ -185,6 +189,7 @@ func (c *conn) randomElements(key string, n int, distinct bool) ([]string, error
 
 func sunion(c *conn, args [][]byte) {
 	var union collection
+	defer union.scan.End()
 	seen := make(map[string]bool)
 	for _, key := range args[1:] {
 		err := c.elements(string(key), client.TypeSet, client.ElementsOptions{}, func(e *client.Element) error {
@@ -192,7 +197,7 @@ func sunion(c *conn, args [][]byte) {
 				return nil
 			}
 			seen[e.Path[0]] = true
-			return union.add(e.Path[0], nil)
+			return union.receive(c, e.Path[0], nil)
 		})
 		if err != nil {
 			c.replyErr(err)
@@ -226,8 +231,9 @@ func (c *conn) filterSets(keys [][]byte, intersect bool) ([]string, error) {
 	if intersect {
 		slices.SortStableFunc(sets, func(a, b sizedSet) int { return cmp.Compare(a.size, b.size) })
 	}
-	first, err := c.collect(sets[0].key, client.TypeSet)
-	if err != nil {
+	var first collection
+	defer first.scan.End()
+	if err := first.collect(c, sets[0].key, client.TypeSet); err != nil {
 		return nil, err
 	}
 	names := first.names

@@ -11,31 +11,20 @@ import (
 // A CallFunc executes a call on the keyspace, with one principal's permissions.
 type CallFunc func(context.Context, *client.StrongCall) (client.StrongReply, error)
 
-// Throttle wraps call for one read that keeps all its pages in memory. Once those are large, the
-// next call waits for [unread.Budget.BeginScan]. The caller must call end after the last page,
-// and may call it again.
-func Throttle(budget *unread.Budget, call CallFunc) (throttled CallFunc, end func()) {
-	var size int
-	var endScan func()
-	throttled = func(ctx context.Context, c *client.StrongCall) (reply client.StrongReply, err error) {
-		if size >= unread.MinEncodingSize && endScan == nil {
-			if endScan, err = budget.BeginScan(ctx); err != nil {
-				return reply, err
-			}
+// Throttle wraps call for a read that keeps all its pages in memory. It adds each page to scan, and
+// waits for [unread.Budget.AwaitTurn] before the next. The caller must end the scan.
+func Throttle(budget *unread.Budget, scan *unread.Scan, call CallFunc) CallFunc {
+	return func(ctx context.Context, c *client.StrongCall) (reply client.StrongReply, err error) {
+		if err = budget.AwaitTurn(ctx, scan); err != nil {
+			return reply, err
 		}
 		if reply, err = call(ctx, c); err == nil {
 			entries := reply.Txn.Results[0].Entries
 			for i := range entries {
-				size += len(entries[i].Key) + len(entries[i].Value)
+				scan.Add(len(entries[i].Key) + len(entries[i].Value))
 			}
 		}
 		return reply, err
-	}
-	return throttled, func() {
-		if endScan != nil {
-			endScan()
-			endScan = nil
-		}
 	}
 }
 

@@ -39,8 +39,9 @@ func TestLargeReadsTakeTurns(t *testing.T) {
 			var wg sync.WaitGroup
 			for range readers {
 				wg.Go(func() {
-					call, end := Throttle(budget, read)
-					defer end()
+					var scan unread.Scan
+					defer scan.End()
+					call := Throttle(budget, &scan, read)
 					if _, err := Scan(t.Context(), call, client.TxnGet{}, false, func([]client.StrongEntry) error { return nil }); err != nil {
 						t.Error(err)
 					}
