@@ -7,6 +7,9 @@ import (
 	"github.com/meshkv/meshkv/consensus/replica"
 )
 
+// DeadServerTimeout limits a call to a server that gossip reports as failed.
+const DeadServerTimeout = deadServerTimeout
+
 // AwaitReplica waits until this server has a replica of a keyspace.
 func (h *Host) AwaitReplica(ctx context.Context, name string) (r *replica.Replica, err error) {
 	err = h.await(ctx, func() bool {

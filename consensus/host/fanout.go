@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// deadServerTimeout is how long askAll waits for a server that membership considers dead.
+// deadServerTimeout is how long askAll and atLeader wait for a server that membership considers dead.
 const deadServerTimeout = 250 * time.Millisecond
 
 // askAll calls query concurrently for each of the servers, and returns the results by
