@@ -54,6 +54,9 @@ func TestOnlyDropsOtherDifferences(t *testing.T) {
 	if got, want := fmt.Sprint(s.only(regexp.MustCompile("d A"))), "{p d [A] map[A/x:a]}"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
+	if got, want := fmt.Sprint(s), "{p d [A B] map[A/x:a B:b]}"; got != want { // each mutant selects from the same suite
+		t.Errorf("the original suite is now %s, want %s", got, want)
+	}
 }
 
 // resultsOf parses events of the form ACTION[:TEST[:OUTPUT]].
@@ -73,6 +76,7 @@ func TestProblems(t *testing.T) {
 		{"fail:A pass:B fail", "A", ""},
 		{"fail:A/x fail:A pass:B fail", "A/x", ""},
 		{"fail:A/x fail:A/xy fail:A pass:B fail", "A/x", "A/xy failed"},
+		{"fail:A/x fail:A/xy fail:A pass:B fail", "A/xy", "A/x failed"},
 		{"fail:A/x fail:A pass:B fail", "A", "A/x failed, A has failed subtests"},
 		{"pass:A pass:B pass", "A", "A passed; remove"},
 		{"pass:A pass:B pass", "A/x", "A/x is in differences.txt, but does not exist"},
