@@ -16,11 +16,10 @@ import (
 )
 
 // wantOnlyCause checks that every finding of doctor has the given code, or is its symptom, and
-// that the findings with that code name the nodes.
-func (bed *testbed) wantOnlyCause(addr string, code problem.Code, nodes ...string) {
+// that the findings with that code name the nodes. It returns all the nodes that they name.
+func (bed *testbed) wantOnlyCause(addr string, code problem.Code, nodes ...string) (named []string) {
 	bed.t.Helper()
 	r := bed.meshkv("doctor", "-o", "json", "--addr", addr)
-	var named []string
 	for _, f := range decode[doctor.Report](bed.t, r.stdout).Findings {
 		switch {
 		case f.Code == code:
@@ -33,6 +32,7 @@ func (bed *testbed) wantOnlyCause(addr string, code problem.Code, nodes ...strin
 	if r.code != codeError || missing || strings.Contains(r.stdout, "serf") {
 		bed.t.Errorf("got %+v, want %s for %v", r, code, nodes)
 	}
+	return named
 }
 
 func TestDoctorNamesWrongClocks(t *testing.T) {
@@ -94,7 +94,9 @@ func TestDoctorBlamesOnlyTheFullDisk(t *testing.T) {
 			write(fmt.Sprint(i))
 		}
 		nodetest.Settle(time.Minute) // longer than a divergence alarm takes
-		bed.wantOnlyCause(s.http, problem.DiskFull, "a1")
+		if named := bed.wantOnlyCause(s.http, problem.DiskFull, "a1"); slices.Contains(named, "s1") {
+			t.Errorf("doctor blames the disks of %v, want only that of a1", named)
+		}
 
 		a.sys.machine.Disk.SetFree(1 << 30)
 		s.awaitMatch("^all is well", "doctor")

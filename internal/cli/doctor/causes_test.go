@@ -87,6 +87,10 @@ func TestSymptomsHaveTheirCause(t *testing.T) {
 			e.loseVoter(problem.Majority, "wiped", "n4")
 			e.Cluster.Health.Problems[0].Servers = []string{"n4", "n5"}
 		}, []string{"gone n5", "majority n4,n5"}},
+		{"a full disk does not explain lost Raft state", func(e *Survey, n []Node) {
+			n[3].report(full)
+			e.loseVoter(problem.Voter, "wiped", "n4")
+		}, []string{"voter n4", "disk_full n4"}},
 		{"two wrong clocks", func(e *Survey, n []Node) {
 			n[3].clockOffset, n[4].clockOffset = 2*time.Hour, -2*time.Hour
 			for i := range 3 {
