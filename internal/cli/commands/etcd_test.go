@@ -87,8 +87,9 @@ func TestEtcdCompactionAndSecrets(t *testing.T) {
 		defer conn.Close()
 		ctx, kv, key := t.Context(), pb.NewKVClient(conn), []byte("password")
 
-		var leaked string // a time at which the key held the secret
-		leakAndCompact := func() {
+		var leaked string         // a time at which the key held the secret
+		var past *pb.RangeRequest // reads the revision that has the secret
+		leak := func() {
 			bed.must("put", "etcd/password", "hunter2", "--addr", a.http)
 			time.Sleep(2 * time.Second)
 			leaked = time.Now().Format(time.RFC3339)
@@ -96,16 +97,20 @@ func TestEtcdCompactionAndSecrets(t *testing.T) {
 			put, err := kv.Put(ctx, &pb.PutRequest{Key: key, Value: []byte("new")})
 			check(put, err)
 			time.Sleep(10 * time.Second)
-			past := &pb.RangeRequest{Key: key, Revision: put.Header.Revision - 1}
+			past = &pb.RangeRequest{Key: key, Revision: put.Header.Revision - 1}
 			check(kv.Range(ctx, past))
-			check(kv.Compact(ctx, &pb.CompactionRequest{Revision: put.Header.Revision, Physical: true}))
-			check(pb.NewMaintenanceClient(conn).Defragment(ctx, &pb.DefragmentRequest{}))
-			if r, err := kv.Range(ctx, past); err == nil {
-				t.Errorf("a compacted revision has %v", r)
-			}
 		}
+		leakAndCompact := func() {
+			leak()
+			check(kv.Compact(ctx, &pb.CompactionRequest{Revision: past.Revision + 1, Physical: true}))
+			check(pb.NewMaintenanceClient(conn).Defragment(ctx, &pb.DefragmentRequest{}))
+		}
+		// wantReadable checks whether meshkv's history has the secret. etcd clients must not see it either way.
 		wantReadable := func(when string, want bool) {
 			t.Helper()
+			if r, err := kv.Range(ctx, past); err == nil {
+				t.Errorf("%s, the revision is not compacted: got %v", when, r)
+			}
 			for _, command := range []string{"get etcd/password --at " + leaked, "history etcd/ --since 1h"} {
 				if r := bed.meshkv(append(strings.Fields(command), "--addr", a.http)...); strings.Contains(r.stdout, "hunter2") != want {
 					t.Errorf("%s, %s: got %+v", when, command, r)
@@ -116,12 +121,15 @@ func TestEtcdCompactionAndSecrets(t *testing.T) {
 
 		leakAndCompact()
 		wantReadable("by default", true)
+		leak() // both commands compact the keyspace themselves
 		bed.must("erase", "etcd/password", "--addr", a.http)
 		wantReadable("after erase", false)
 
 		leakAndCompact()
 		wantReadable("after another leak", true)
+		leak()
 		bed.must("keyspace", "set", "etcd", "--history", "0", "--addr", a.http)
+		bed.must("erase", "etcd", "--status", "--addr", a.http)
 		wantReadable("after turning the history off", false)
 		leakAndCompact()
 		wantReadable("without a history", false)
