@@ -30,6 +30,7 @@ func TestImportReleasedExports(t *testing.T) {
 			c.compareContents(d, keyspaces, []string{"keys", "kv", "counter", "flag", "set", "map"}, func(line string) bool {
 				return strings.Contains(line, `"type":"log"`) || strings.Contains(line, `"type":"bounded"`) || boundToSession(line)
 			})
+			c.checkConsulFlags(d)
 		})
 	}
 }
@@ -61,7 +62,17 @@ func TestRestoreReleasedBackups(t *testing.T) {
 			c.meshkv(c.Nodes[0], now, "restore", d.path("all.backup"))
 			c.compareContents(d, []string{"things", "ordered", "limited", "locks", "own"},
 				[]string{"keyspaces", "keys", "kv", "counter", "flag", "set", "map", "log"}, boundToSession)
+			c.checkConsulFlags(d)
 		})
+	}
+}
+
+// checkConsulFlags checks that the first node has the flags of the dataset's key locks/flagged. The
+// recorded answers omit them.
+func (c *cluster) checkConsulFlags(d dataset) {
+	c.t.Helper()
+	if d.extended {
+		c.expect(c.Nodes[0], `"key":"flagged","value":"1","flags":42`, "export", "locks")
 	}
 }
 
