@@ -47,7 +47,7 @@ func TestDowngradeToLastRelease(t *testing.T) {
 	for _, n := range slices.Backward(c.Nodes) {
 		roll(n, before)
 		c.expect(n, "tagged_addresses", "service", "ls", "--local", "-o", "json")
-		c.expect(n, `"ports"`, "service", "ls", "--local", "-o", "json")
+		c.expect(n, `"admin"`, "service", "ls", "--local", "-o", "json") // a named port of serviceWithPorts
 		c.useFeatures(n)
 		c.useFeatures(first)
 	}
