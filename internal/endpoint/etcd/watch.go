@@ -51,8 +51,8 @@ type watchStream struct {
 	followers map[int64]*follower
 
 	checking bool // a progress check is running
-	// These flags record what has happened during the running progress check. asked
-	// means that another progress request has arrived, and moved means that a watch has
+	// These flags record what has happened since the last progress check began. asked
+	// means that a progress request has arrived, and moved means that a watch has
 	// advanced.
 	asked, moved bool
 }
@@ -129,7 +129,7 @@ func (w *watchStream) receive(stream pb.Watch_WatchServer) {
 		case *pb.WatchRequest_CancelRequest:
 			w.do(func() { w.stop(w.followers[r.CancelRequest.WatchId], func(id int64) { w.order.cancel(id, "") }) })
 		case *pb.WatchRequest_ProgressRequest:
-			w.do(w.checkProgress)
+			w.do(w.requestProgress)
 		}
 	}
 }

@@ -85,18 +85,22 @@ func isFinal(err error) bool {
 	return errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrBadRequest) || errors.Is(err, client.ErrNeedsStrong)
 }
 
-// checkProgress handles a client's progress request, which asks up to which revision
-// the stream has delivered all events. In the background, it reads the keyspace's
-// current revision, and advances each watch that has no undelivered events to that
-// revision.
+// requestProgress handles a client's progress request, which asks up to which revision
+// the stream has delivered all events.
+func (w *watchStream) requestProgress() {
+	w.asked = len(w.followers) > 0
+	w.checkProgress()
+}
+
+// checkProgress reads the keyspace's current revision in the background, and advances
+// each watch that has no undelivered events to that revision.
 func (w *watchStream) checkProgress() {
-	if len(w.followers) == 0 {
-		return
-	}
 	if w.checking {
-		w.asked = true
 		return
 	}
+	// A repeated check must not cause a second response, which the client would take for the
+	// answer to its next request.
+	requested := w.asked
 	w.checking, w.asked, w.moved = true, false, false
 	delivered := make(map[*follower]uint64)
 	for _, f := range w.followers {
@@ -108,8 +112,10 @@ func (w *watchStream) checkProgress() {
 			for f, revision := range delivered {
 				w.order.advance(f.watch, revision)
 			}
-			if goal != 0 {
+			if requested && goal != 0 {
 				w.order.requestProgress(goal)
+			} else {
+				w.order.progress()
 			}
 			// Check again if another progress request has arrived, or if a watch
 			// advanced during this check while a request is unanswered. Otherwise that
