@@ -24,7 +24,9 @@ func (c *Client) Watch(ctx context.Context, call *Call) (Watch, error) {
 		defer cancel()
 	}
 	lifetime, end := context.WithCancel(context.Background()) // the watch outlives ctx; Close cancels it
-	w := &remoteWatch{c: c, call: *call, view: newView(*copyOf(call.Watch)), lifetime: lifetime, cancel: end}
+	first := *copyOf(call.Watch)
+	first.untracked = first.untracked || op.IsRelayedWatch(ctx)
+	w := &remoteWatch{c: c, call: *call, view: newView(first), lifetime: lifetime, cancel: end}
 	for {
 		err := w.connect(ctx)
 		switch {

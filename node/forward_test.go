@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -116,6 +117,36 @@ func TestForwardedWatchMoves(t *testing.T) {
 			follow(key, "2")
 		}
 		follow("k1", "1")
+	})
+}
+
+// A node without a replica relays a watch, and keeps none of its values. The test is not parallel,
+// because it measures the heap.
+func TestForwardedWatchRetainsNoValues(t *testing.T) {
+	liveHeap := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties the pools
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const watches, values, size = 8, 100, 50_000
+		replica := startNodes(cluster, 1)[0]
+		out := startInMemory(cluster, node.Config{Name: "out", Join: []string{replica.Node.MeshAddr()}, Keyspaces: []string{"none"}})
+		for i := range values {
+			mustPut(t, open(t, replica, "b"), fmt.Sprint(i), strings.Repeat("x", size), nil)
+		}
+		nodetest.Settle(5 * time.Second)
+		before := liveHeap()
+		for range watches {
+			w := awaitWatch(t, open(t, out, "b"))
+			defer w.Close()
+			skipToSynced(t, w)
+		}
+		if grown, all := liveHeap()-before, watches*values*size; grown > all/2 {
+			t.Errorf("the watches retain %d bytes; their snapshots have %d", grown, all)
+		}
 	})
 }
 

@@ -153,7 +153,7 @@ func (f *Forwarder) Client(ctx context.Context, peer string, fn func(context.Con
 func (f *Forwarder) Watch(ctx context.Context, keyspace string, c *client.Call) (client.Watch, error) {
 	var out *remoteWatch
 	err := f.try(ctx, keyspace, policyOf(c), func(ctx context.Context, conn *peerConn) error {
-		w, err := conn.client.Watch(ctx, c)
+		w, err := conn.client.Watch(op.WithRelayedWatch(ctx), c)
 		if err != nil {
 			return err
 		}
