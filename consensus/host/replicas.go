@@ -273,7 +273,6 @@ func (h *Host) open(e Entry, duty placement.Duty) error {
 	run := &localGroup{keyspace: e.Keyspace.Name, group: name, store: store, keyspaces: make(map[string]tenant)}
 	if e.Keyspace.Shared {
 		run.shared, err = h.openShared(&e.Keyspace, gc)
-		h.triggerReconcile() // so that the keyspaces that share this Raft group are opened
 	} else {
 		run.replica, err = replica.Open(replica.Config{
 			Group: gc, Name: name, Node: h.cfg.Name, Calls: h.client, Quota: e.Keyspace.Quota, Logger: gc.Logger,
@@ -301,6 +300,9 @@ func (h *Host) open(e Entry, duty placement.Duty) error {
 	h.mu.Unlock()
 	if closed {
 		return run.close(h.ctx)
+	}
+	if run.shared != nil {
+		h.triggerReconcile() // so that the keyspaces that share this Raft group are opened
 	}
 	h.log.Info("replica opened", "keyspace", e.Keyspace.Name, "group", name, "duty", duty)
 	return nil
