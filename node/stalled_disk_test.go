@@ -244,3 +244,32 @@ func TestAcknowledgedWriteSurvivesCrash(t *testing.T) {
 		})
 	}
 }
+
+// An agent passes over the servers that are short of disk space, and reports ErrFull only if all are.
+func TestForwardedWriteAvoidsFullServer(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		servers := c.Form(nodetest.Shape{Servers: 3})
+		c.CreateStrong("conf", 3)
+		agent := c.Start(node.Config{Name: "agent", Join: []string{servers[0].JoinAddr(false)}})
+		nodetest.AwaitReady(t, c.Machines()...)
+		put := func() error {
+			nodetest.Settle(time.Second)
+			_, err := openStrong(t, agent.Node, "conf").Put(within(t, 5*time.Second), "k", nil, nil)
+			return err
+		}
+		for _, m := range servers {
+			m.Disk.SetFree(1 << 20)
+			if err := put(); err != nil {
+				t.Errorf("%s is full: %v", m.Name(), err)
+			}
+			repairDisk(m.Disk)
+		}
+		for _, m := range servers {
+			m.Disk.SetFree(1 << 20)
+		}
+		if err := put(); !errors.Is(err, client.ErrFull) || errors.Is(err, client.ErrUnknownOutcome) {
+			t.Errorf("all servers are full: got %v, want ErrFull", err)
+		}
+	})
+}

@@ -192,7 +192,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 	if len(candidates) == 0 {
 		return f.errNoReplica(keyspace)
 	}
-	var err error
+	var err, errFull error
 	maybeApplied := false // an earlier attempt may have applied the write
 	for i := 0; i < len(candidates); i++ {
 		peer := candidates[i]
@@ -224,7 +224,12 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		if policy == idempotentWrite && (timedOut || unknown) {
 			maybeApplied = true
 		}
-		retry := Unreached(peerErr) || noQuorum ||
+		// A server that is short of disk space or memory rejects a write that the others can commit.
+		full := errors.Is(peerErr, client.ErrFull) && !unknown && f.cfg.IsStrong(keyspace)
+		if full {
+			errFull = peerErr
+		}
+		retry := Unreached(peerErr) || noQuorum || full ||
 			policy != plainWrite && (timedOut || errors.Is(peerErr, client.ErrOverloaded)) ||
 			policy == idempotentWrite && unknown
 		if !retry || ctx.Err() != nil {
@@ -249,7 +254,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 			err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})
 		}
 	}
-	return withOutcome(maybeApplied, err)
+	return withOutcome(maybeApplied, cmp.Or(errFull, err))
 }
 
 // errNoReplica explains that no replica of keyspace is alive.
