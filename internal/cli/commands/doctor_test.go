@@ -127,3 +127,22 @@ func TestDoctorComparesSettings(t *testing.T) {
 		bed.must("doctor", "--addr", s1.http)
 	})
 }
+
+func TestDoctorComparesEndpointSettings(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		endpoints := strings.Fields("--consul 127.0.0.1:0 --redis 127.0.0.1:0 --etcd 127.0.0.1:0 --dns 127.0.0.1:0")
+		others := strings.Fields("--consul-keyspace c --redis-keyspace r --etcd-keyspace e --dns-domain d --redis-strong 2 --etcd-max-txn-ops 256")
+		s := bed.newAgent("s1").withFlags(append(endpoints, "--server", "--bootstrap-servers", "s1")...).start()
+		bed.newAgent("disabled", s.bind).withFlags(others...).start()
+		bed.newAgent("same", s.bind).withFlags(append(endpoints, "--consul-keyspace", "consul", "--dns-domain", "Consul.", "--etcd-max-txn-ops", "128")...).start()
+		s.awaitAlive(3)
+		s.awaitMatch("^all is well", "doctor")
+
+		a := bed.newAgent("a1", s.bind).withFlags(append(endpoints, others...)...).start()
+		s.awaitAlive(4)
+		bed.must("wait", "--addr", a.http)
+		wantResult(t, bed.meshkv("doctor", "--addr", s.http), codeOK, "the cluster works",
+			"consul-keyspace: c (a1), consul (", "redis-keyspace: r (a1), redis (", "etcd-keyspace: e (a1), etcd (",
+			"dns-domain: consul (", "redis-strong: 2 (a1), none (", "etcd-max-txn-ops: 128 (")
+	})
+}
