@@ -124,7 +124,7 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 	switch spec.Mode {
 	case "", "eventual":
 		if n.strong.IsStrong(spec.Name) {
-			return fmt.Errorf("%w: keyspace %s is strong: remove it first, or choose another name", client.ErrConflict, spec.Name)
+			return fmt.Errorf("%w: keyspace %s is strong: choose another name, or export its keys and then remove it, which deletes them on all nodes", client.ErrConflict, spec.Name)
 		}
 		return n.JoinKeyspace(ctx, spec.Name)
 	case "strong":

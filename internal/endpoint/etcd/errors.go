@@ -52,7 +52,8 @@ func grpcError(err error) error {
 	case errors.Is(err, client.ErrBadRequest):
 		return status.Error(codes.InvalidArgument, err.Error())
 	case errors.Is(err, client.ErrNeedsStrong):
-		return status.Error(codes.FailedPrecondition, err.Error()+". To serve etcd clients, either start this agent with another --etcd-keyspace, or convert the keyspace: export it, remove it and import it again as a strong keyspace")
+		return status.Error(codes.FailedPrecondition, err.Error()+". To serve etcd clients, give --etcd-keyspace the same value on all agents: the name of a strong or unused keyspace. "+
+			"To convert this keyspace instead, export it first, because removing it deletes its keys on all nodes; then remove it, create it as a strong keyspace, and import the file")
 	}
 	return status.Error(codes.Unavailable, err.Error())
 }

@@ -3,6 +3,7 @@ package etcd_test
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -146,6 +147,8 @@ func TestKeyspaceOfTheEndpoint(t *testing.T) {
 		}
 		if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("a")}); status.Code(err) != codes.FailedPrecondition {
 			t.Errorf("a put into an eventual keyspace: %v", err)
+		} else if text := err.Error(); !strings.Contains(text, "the same value on all agents") || !strings.Contains(text, "deletes its keys") {
+			t.Errorf("got %q, want advice that neither splits nor loses the keys", text)
 		}
 	})
 }

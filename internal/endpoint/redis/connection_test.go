@@ -168,5 +168,9 @@ func TestWrongMode(t *testing.T) {
 		if got := log.String(); strings.Count(got, "level=WARN") != 2 || !strings.Contains(got, "--redis-strong") {
 			t.Errorf("got this log, want two warnings:\n%s", got)
 		}
+		// Clients of other agents may be using the keyspace.
+		if got := log.String(); strings.Contains(got, "keyspace rm") || !strings.Contains(got, "the same value on all agents") {
+			t.Errorf("got this log, want advice that keeps the keys:\n%s", got)
+		}
 	})
 }

@@ -89,7 +89,8 @@ func (c *conn) checkMode() error {
 		return nil
 	}
 	err := fmt.Errorf("database %d is declared strong, but its keyspace %s is eventual, probably because it was used before, or at an agent with another --redis-strong. "+
-		"Declare an unused database, or delete this one's data with 'meshkv keyspace rm %[2]s'", c.db, c.keyspace)
+		"Give --redis-strong the same value on all agents, without database %[1]d, which then keeps its keys. "+
+		"If they must be strong, declare an unused database on all agents, and copy them there with 'meshkv copy-redis FROM TO'", c.db, c.keyspace)
 	c.warn("rejected a Redis command", "err", err)
 	return err
 }

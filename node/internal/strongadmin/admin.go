@@ -129,7 +129,7 @@ func (a *Admin) Create(ctx context.Context, spec client.KeyspaceSpec) error {
 		return err
 	}
 	if a.cfg.Strong.IsEventual(spec.Name) {
-		return fmt.Errorf("%w: there is an eventual keyspace %s: remove it first, or choose another name", client.ErrConflict, spec.Name)
+		return fmt.Errorf("%w: there is an eventual keyspace %s: choose another name, or export its keys and then remove it, which deletes them on all nodes", client.ErrConflict, spec.Name)
 	}
 	err := a.run(ctx, func(h *host.Host) error {
 		e, err := h.Create(ctx, hostSpec(spec))

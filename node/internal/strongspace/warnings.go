@@ -69,7 +69,7 @@ func (m *Manager) Warnings() (all []problem.Problem) {
 				Code:    problem.Shadowed,
 				Subject: name,
 				Cause:   fmt.Sprintf("keyspace %s is strong, and there is eventual data of that name", name),
-				Fix:     fmt.Sprintf("read the eventual data as keyspace %s%s, and remove it under that name", name, client.EventualSuffix),
+				Fix:     fmt.Sprintf("export the eventual data as keyspace %s%s, and then remove it under that name, which deletes its keys", name, client.EventualSuffix),
 			})
 		}
 	}
