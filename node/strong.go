@@ -94,6 +94,7 @@ func (n *Node) openServer() error {
 		LogStore:     logstore.Kind(n.cfg.LogStore),
 		Listener:     &meshListener{conns: n.mesh.ServerConns(), addr: meshAddr(n.MeshAddr()), closed: make(chan struct{})},
 		Stopping:     n.end.draining.Load,
+		DiskFull:     func() bool { return n.capacity.Disk.Check() != nil },
 		Failed:       n.end.cancel,
 		Removed:      n.removed.SaveStrong,
 		Now:          n.cfg.Now,

@@ -87,6 +87,8 @@ type Config struct {
 	// Stopping reports whether the node is shutting down, for health checks
 	// (Host.Survey). Optional.
 	Stopping func() bool
+	// DiskFull reports whether the disk is full or nearly so, for health checks. Optional.
+	DiskFull func() bool
 	// Now reads the wall clock that timestamps commands. Default: time.Now.
 	Now func() time.Time
 	// HistoryRetention limits the age of each keyspace's history; see replica.Config.

@@ -44,8 +44,11 @@ type groupReport struct {
 	Index   uint64             `json:"index"`
 	// Pending is set while the log holds a change of the voters that is not committed.
 	Pending bool `json:"pending,omitempty"`
-	// Stalled is set while a write to the log hangs.
+	// Stalled is set while a write to the log hangs. It is also set with DiskFull, which
+	// servers of version 0.5 and earlier ignore.
 	Stalled bool `json:"stalled,omitempty"`
+	// DiskFull is set while the log has no space to grow, or soon may have none.
+	DiskFull bool `json:"disk_full,omitempty"`
 	// Starting is set for startupTime after the replica was opened.
 	Starting bool `json:"starting,omitempty"`
 }
@@ -54,10 +57,11 @@ type groupReport struct {
 // for a few split votes.
 const startupTime = 5 * time.Second
 
-// report describes this server. It reads only memory.
+// report describes this server. It reads only memory and the amount of free disk space.
 func (h *Host) report() (report, error) {
 	r := report{Server: h.identity.server(h.cfg.Zone), Groups: make(map[string]groupReport)}
 	r.Stopping = h.cfg.Stopping != nil && h.cfg.Stopping()
+	diskFull := h.cfg.DiskFull != nil && h.cfg.DiskFull()
 	for _, run := range h.allRunning() {
 		st, err := run.raft().Status()
 		if err != nil || st.State == "Shutdown" {
@@ -67,6 +71,10 @@ func (h *Host) report() (report, error) {
 		g := groupReport{
 			Name: run.keyspace, Leader: placement.NodeOf(st.Leader.ID), Term: st.Term, Last: st.Last, Commit: st.Commit,
 			Members: o.Members, Index: o.Index, Stalled: run.raft().Stalled(), Starting: run.raft().Uptime() < startupTime,
+		}
+		// An append can also fail although the disk has free space, as with a disk quota.
+		if diskFull || run.raft().CannotStore() && !g.Stalled {
+			g.DiskFull, g.Stalled = true, true
 		}
 		voters := slices.DeleteFunc(slices.Clone(o.Members), func(m placement.Member) bool { return !m.Voter })
 		// Comparing the counts is enough, because Raft changes one member at a time.

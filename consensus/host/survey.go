@@ -145,7 +145,7 @@ func (s *survey) registered() (servers []placement.Server) {
 func (s *survey) laggingServers() (names []string) {
 	for _, g := range s.facts().Groups {
 		for _, r := range g.Voters() {
-			if g.Leader != "" && r.State == health.Behind {
+			if g.Leader != "" && r.State == health.Behind && !r.DiskFull {
 				names = append(names, r.Server)
 			}
 		}
@@ -258,6 +258,7 @@ func (s *survey) group(id string, k *placement.Keyspace, zones map[string]string
 	for _, m := range members {
 		r := health.Replica{ID: m.ID, Server: m.Server, Zone: zones[m.Server], Voter: !m.Learner}
 		r.State, r.Lag = s.replicaState(id, m, leader)
+		r.DiskFull = r.State == health.Behind && s.reports[m.Server].Groups[id].DiskFull
 		g.Replicas = append(g.Replicas, r)
 	}
 	coldsort.SortFunc(g.Replicas, func(a, b health.Replica) int { return strings.Compare(a.ID, b.ID) })

@@ -1,12 +1,16 @@
 package commands
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/doctor"
+	"github.com/meshkv/meshkv/internal/cli/kubernetes"
 	"github.com/meshkv/meshkv/internal/model/problem"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // wantResult checks the exit code of a command, and that its output contains all texts.
@@ -52,6 +56,38 @@ func TestHealthCommandsFollowTheVoters(t *testing.T) {
 
 		bed.newAgent("s4", s1.bind).withFlags("--server").start() // as the note suggests
 		s1.awaitMatch("^all is well", "doctor")
+	})
+}
+
+// A voter with a full disk stays caught up until its preallocated Raft segment is used up.
+func TestFullVoterDoesNotCount(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		servers := bed.startServers(3)
+		at := func(args ...string) result { return bed.meshkv(append(args, "--addr", servers[0].socket())...) }
+		disk := servers[2].sys.machine.Disk
+		disk.SetFree(0)
+		nodetest.Settle(time.Second)
+
+		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "2s"), codeTimeout, "server db-3 has a full disk")
+		wantResult(t, at("doctor"), codeError, "failure tolerance: 0 servers; not safe to stop")
+		bed.wantOnlyCause(servers[0].socket(), problem.DiskFull, "db-3")
+		for i, s := range servers {
+			hook := kubernetes.PreStop{
+				Status: func(context.Context) (client.Status, error) {
+					return decode[client.Status](t, bed.meshkv("status", "-o", "json", "--addr", s.socket()).stdout), nil
+				},
+				NoneReady: func(context.Context) bool { return false },
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			if _, err := hook.Wait(ctx); (err == nil) != (i == 2) {
+				t.Errorf("stop db-%d: got %v, but only db-3 may stop", i+1, err)
+			}
+			cancel()
+		}
+		wantResult(t, at("decommission", "db-2"), codeConflict, "free disk space on db-3")
+
+		disk.SetFree(nodetest.DiskSize)
+		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "10s"), codeOK)
 	})
 }
 

@@ -29,11 +29,12 @@ func (f *Facts) CheckDeparture(server string) error {
 	if !f.Holds(server) {
 		return nil
 	}
-	var leaderless, last, weak []*Group
+	var leaderless, last, weak, full []*Group
 	var awaited string // name of a server that could take over a replica, but is down
 	for i := range f.Groups {
 		g := &f.Groups[i]
 		stays := func(r Replica) bool { return r.Server != server && !f.Server(r.Server).Draining }
+		stores := func(r Replica) bool { return r.State.Answers() && !r.DiskFull }
 		learns := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return !r.Voter && stays(r) && !r.State.Missing() })
 		switch {
 		// Skip groups without a replica on this server. The exception is the system group,
@@ -47,6 +48,9 @@ func (f *Facts) CheckDeparture(server string) error {
 			last = append(last, g)
 		case 2*g.countVoters(func(r Replica) bool { return stays(r) && r.State.Answers() }) <= g.countVoters(stays):
 			weak = append(weak, g)
+		// The group has a majority with free disk space now, and would lose it.
+		case g.countVoters(stores) >= g.quorum() && 2*g.countVoters(func(r Replica) bool { return stays(r) && stores(r) }) <= g.countVoters(stays):
+			full = append(full, g)
 		// The group would keep its quorum without this replica. Even so, the replica is
 		// not dropped while a spare server that could take it over is down and may return.
 		default:
@@ -66,10 +70,22 @@ func (f *Facts) CheckDeparture(server string) error {
 		return fmt.Errorf("%w, and %s is the last voter of %s; start another server first", ErrNeeded, server, Describe(last))
 	case len(weak) > 0:
 		return fmt.Errorf("%w, and without %s too few voters of %s would be running for a quorum; start or decommission the voters that are down, or start another server", ErrNeeded, server, Describe(weak))
+	case len(full) > 0:
+		return fmt.Errorf("%w, and without %s the quorum of %s would depend on a full disk; free disk space on %s, or start another server", ErrNeeded, server, Describe(full), List(full[0].fullVoters()))
 	case awaited != "":
 		return fmt.Errorf("%w, because the spare server %s is down; start it, or exclude it with 'meshkv decommission %s'", ErrNeeded, awaited, awaited)
 	}
 	return nil
+}
+
+// fullVoters returns the server names of the voters whose disks are full.
+func (g *Group) fullVoters() (names []string) {
+	for _, r := range g.Voters() {
+		if r.DiskFull {
+			names = append(names, r.Server)
+		}
+	}
+	return names
 }
 
 // CheckRelay returns an error if the other voters of a group could not form a quorum without

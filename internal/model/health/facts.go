@@ -65,6 +65,9 @@ type Replica struct {
 	State  State
 	// Lag is the number of committed log entries that the replica lacks, or 0 if unknown.
 	Lag uint64
+	// DiskFull reports that the replica is Behind because its disk is full or nearly so. Its log
+	// may be complete, but can stop growing at any time.
+	DiskFull bool
 	// Detour is nil unless the replica's server depends on other servers as relays.
 	Detour *Detour
 }

@@ -122,8 +122,12 @@ func scene(servers string) (f Facts) {
 		if state == "" || state == "draining" {
 			state = string(Healthy)
 		}
+		full := state == "full"
+		if full {
+			state = string(Behind)
+		}
 		if state != "spare" && state != "down" {
-			g.Replicas = append(g.Replicas, Replica{ID: name + "/disk", Server: name, Zone: zone, Voter: true, State: State(state)})
+			g.Replicas = append(g.Replicas, Replica{ID: name + "/disk", Server: name, Zone: zone, Voter: true, State: State(state), DiskFull: full})
 		}
 	}
 	if !g.QuorumLost() {
@@ -241,6 +245,10 @@ func TestCheckDeparture(t *testing.T) {
 		{"a:spare b c:unreachable", nil, ""},
 		{"b c a:unreachable", nil, ""},
 		{"a b c d:down", ErrNeeded, ""},
+		{"a b c:full", ErrNeeded, ""},
+		{"a b c:full d:spare", nil, ""},
+		{"b c a:full", nil, ""},
+		{"b c:full a:unreachable", nil, ""},
 		{"a", ErrNeeded, "the only copy"},
 		{"a b:draining", ErrNeeded, "the quorum"},
 		{"a b c:unreachable", ErrNeeded, "the quorum"},

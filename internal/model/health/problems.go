@@ -148,6 +148,10 @@ func (f *Facts) addVoterProblems(set *problemSet, g *Group) {
 		case Behind:
 			p.Cause = "is not caught up with the leader of"
 			p.Fix = "wait; if it does not catch up, check its disk and its link to the leader"
+			if r.DiskFull {
+				p.Cause = "has a full disk, and may soon be unable to store the writes to"
+				p.Fix = "free space on its disk, and do not stop another server before that"
+			}
 		case Stopped:
 			p.Cause = "is not running its replica of"
 			p.Fix = "if it is not starting or stopping right now, look for the cause in its log"

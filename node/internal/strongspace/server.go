@@ -63,6 +63,7 @@ type ServerConfig struct {
 	LogStore     logstore.Kind
 	Listener     net.Listener
 	Stopping     func() bool
+	DiskFull     func() bool
 	Failed       func(error)
 	Now          func() time.Time
 	Fsync        func(*os.File) error
@@ -113,6 +114,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		LogStore:     c.LogStore,
 		Publish:      m.Publish,
 		Stopping:     c.Stopping,
+		DiskFull:     c.DiskFull,
 		Failed:       failed,
 		Now:          c.Now,
 		Fsync:        c.Fsync,
