@@ -70,7 +70,7 @@ type DialOptions struct {
 	// established. If FailFast is also set, they wait only until the first connection
 	// attempt has finished.
 	Lazy bool
-	// Logger receives debug messages about connections. By default they are discarded.
+	// Logger receives debug messages about connections, and the failures of holds. By default they are discarded.
 	Logger *slog.Logger
 }
 

@@ -50,6 +50,9 @@ const (
 	// maxHoldBackoff caps the delay between attempts to hold an entry again. It is well
 	// below the time for which a restarted node keeps the services of its previous run.
 	maxHoldBackoff = time.Second
+	// quietHoldOutage is how long a hold may fail to create its entry again before it logs
+	// an error. An ordinary restart of the node takes less time.
+	quietHoldOutage = 3 * time.Second
 	// releaseTimeout is how long Close waits for the node's confirmation.
 	releaseTimeout = 3 * time.Second
 	// missedKeepalives is how many keepalive intervals may pass without a reply.
@@ -64,6 +67,9 @@ const (
 // If the connection breaks or the node restarts, the hold creates the entry again by
 // itself, at the node to which the Client is then connected. ctx limits only the first
 // creation. Closing the Client closes the hold.
+//
+// If the entry cannot be created again within three seconds, for example because the node's disk
+// is full, the hold reports the cause to [DialOptions.Logger] as an error, and keeps trying.
 func (c *Client) Hold(ctx context.Context, e HoldEntry) (Hold, error) {
 	request, err := json.Marshal(struct {
 		Service  *Service `json:"service,omitempty"`
@@ -126,6 +132,7 @@ func (h *remoteHold) keep(ctx context.Context, conn *holdConn) error {
 			return ErrClosed
 		}
 		h.c.opts.Logger.Warn("hold interrupted; creating the entry again", "err", err)
+		interrupted, reported := time.Now(), error(nil)
 		for delay := minBackoff; ; delay = backoff.Next(delay, minBackoff, maxHoldBackoff) {
 			if wait.Sleep(ctx, delay/2+rand.N(delay/2)) != nil {
 				h.releaseErr = err
@@ -137,9 +144,23 @@ func (h *remoteHold) keep(ctx context.Context, conn *holdConn) error {
 			if errors.Is(err, ErrDenied) || errors.Is(err, ErrBadRequest) || errors.Is(err, ErrConflict) {
 				return err
 			}
+			if !sameCode(err, reported) && ctx.Err() == nil && time.Since(interrupted) >= quietHoldOutage {
+				reported = err
+				h.c.opts.Logger.Error("failed to create a held entry again; retrying", "err", err)
+			}
 		}
 		h.c.opts.Logger.Info("hold restored")
 	}
+}
+
+// sameCode reports whether two errors have the same error codes. Their messages may differ. Only b may be nil.
+func sameCode(a, b error) bool {
+	for _, sentinel := range errorOf {
+		if errors.Is(a, sentinel) != errors.Is(b, sentinel) {
+			return false
+		}
+	}
+	return b != nil
 }
 
 // A holdConn is one open request of the route POST /v1/hold.

@@ -68,6 +68,7 @@ func (n *Node) openServices() (err error) {
 		Level:       n.upgraded.Level,
 		CheckMemory: n.capacity.Memory.Check,
 		CheckDisk:   n.capacity.Disk.Check,
+		AwaitDisk:   func(ctx context.Context) error { return n.writer.WaitIfRoom(ctx, n.writer.Bound(0)) },
 		Dial:        dial,
 		Logger:      n.log,
 	})

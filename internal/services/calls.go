@@ -60,7 +60,13 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 	r := c.registry
 	switch {
 	case call.Kind == client.ServiceRegister && call.Service != nil:
-		s, err := c.prepare(allow, *call.Service)
+		s, err := prepare(allow, *call.Service)
+		if err == nil {
+			err = c.cfg.CheckMemory()
+		}
+		if err == nil {
+			err = c.prepareWrite()
+		}
 		if err != nil {
 			return err
 		}
@@ -104,6 +110,10 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 }
 
 // Hold registers s until release is called. The caller must call release at most once.
+//
+// Like a service file, a hold is accepted at the memory limit. Its process is already running, and
+// after a restart the node cannot tell a returning hold from a new one. The limit on connections
+// bounds the number of holds.
 func (c *Catalog) Hold(s client.Service) (release func(), err error) {
 	if s.ID == "" { // several processes of one service often share a node
 		s.ID = s.Name
@@ -114,14 +124,17 @@ func (c *Catalog) Hold(s client.Service) (release func(), err error) {
 			s.ID += "-" + strconv.Itoa(s.Port)
 		}
 	}
-	if s, err = c.prepare(allowAll, s); err != nil {
+	if s, err = prepare(allowAll, s); err == nil {
+		err = c.prepareWrite()
+	}
+	if err != nil {
 		return nil, err
 	}
 	return c.registry.hold(s)
 }
 
-// prepare authorizes a registration of s, normalizes s, checks the memory, and calls prepareWrite.
-func (c *Catalog) prepare(allow Authorizer, s client.Service) (client.Service, error) {
+// prepare authorizes a registration of s, and normalizes s.
+func prepare(allow Authorizer, s client.Service) (client.Service, error) {
 	err := checkName(s.Name)
 	if err == nil {
 		err = allow(s.Name)
@@ -129,13 +142,7 @@ func (c *Catalog) prepare(allow Authorizer, s client.Service) (client.Service, e
 	if err == nil {
 		s, err = normalizeService(s)
 	}
-	if err == nil {
-		err = c.cfg.CheckMemory()
-	}
-	if err != nil {
-		return s, err
-	}
-	return s, c.prepareWrite()
+	return s, err
 }
 
 // prepareWrite opens the keyspace for a registration. A node that has not reached its cluster

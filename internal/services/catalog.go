@@ -63,7 +63,8 @@ type Cluster interface {
 	Forgotten(node string) bool
 }
 
-// Config holds the dependencies of a Catalog. All fields but Meta and Dir are required.
+// Config holds the dependencies of a Catalog. All fields but Meta and Dir are required. AwaitDisk is
+// used only with Dir.
 type Config struct {
 	Self    Member
 	Meta    map[string]string // of the node, at its start; must pass CheckNodeMeta
@@ -74,6 +75,9 @@ type Config struct {
 	// CheckMemory returns an error while the node has no memory for clients' registrations, and
 	// CheckDisk while it has no space to store one.
 	CheckMemory, CheckDisk func() error
+	// AwaitDisk waits until the node's earlier writes to its replicas are on disk. It fails if
+	// the disk is full, or when ctx is done.
+	AwaitDisk func(ctx context.Context) error
 	// Dial opens the TCP connections of health checks.
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	Logger *slog.Logger
@@ -109,8 +113,10 @@ func New(cfg Config) (*Catalog, error) {
 		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level,
 		log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
+		lagging: make(map[string]*definition),
 		publisher: publisher{
-			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
+			heartbeatDue: make(chan struct{}, 1),
+			address:      cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
 			written: func(key string) { c.view.refresh(c.replica.Load(), key) },
 			failed:  func() { wait.Notify(c.wake) },
 		},
@@ -144,7 +150,9 @@ func (c *Catalog) restore(now time.Time) error {
 	r.previousRun = previousRun{
 		downtime:  downtimeOf(now, stored.heartbeat, stored.hasHeartbeat, replica != nil),
 		graceEnds: now.Add(restartGrace), deleted: make(map[string]*record), additions: stored.additions,
+		noHeartbeat: !stored.hasHeartbeat && replica != nil, revoked: stored.hasHeartbeat && stored.heartbeat.IsZero(),
 	}
+	r.unconfirmed = r.revoked
 	r.keepsRecords = r.downtime < shortRestart
 	if c.cfg.Dir == "" {
 		// Without a disk, every restart may have been short. The node leaves its records to
@@ -160,8 +168,10 @@ func (c *Catalog) restore(now time.Time) error {
 	return nil
 }
 
-// Warnings returns a problem for each stored definition that is still damaged.
+// Warnings returns a problem for each stored definition that is still damaged, and one for
+// maintenance that is not on disk.
 func (c *Catalog) Warnings() (all []problem.Problem) {
+	all = c.registry.laggingWarnings()
 	for _, path := range c.damaged {
 		if _, err := c.registry.store.read(path); errors.Is(err, errDamaged) {
 			all = append(all, problem.Problem{
@@ -218,6 +228,7 @@ func (c *Catalog) attach(p Purpose) (*Replica, error) {
 	if replica != nil && c.replica.Swap(replica) != replica {
 		c.registry.attach(replica)
 		wait.Notify(c.wake)
+		wait.Notify(c.registry.unsaved) // the failed nodes are saved only once there is a replica
 	}
 	return replica, err
 }
@@ -230,6 +241,7 @@ func (c *Catalog) Run(ctx context.Context) {
 	defer cancel()
 	if c.cfg.Dir != "" {
 		wg.Go(func() { c.prepareNextRun(ctx) })
+		wg.Go(func() { c.saveHeartbeats(ctx) })
 	}
 	w := worker{Catalog: c}
 	var watched *Replica

@@ -5,10 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A publisher is the part of a registry that makes the node's keys equal to its entries.
@@ -19,6 +21,11 @@ type publisher struct {
 	inc     string          // with which this node started
 	running bool            // the node can write to its keyspaces
 	stale   map[string]bool // keys that may differ from the entries
+
+	// unconfirmed is set if a change of health may be missing from the replica's disk.
+	// Catalog.saveHeartbeats clears it.
+	unconfirmed  bool
+	heartbeatDue chan struct{} // wakes Catalog.saveHeartbeats; capacity 1
 
 	clock   *indexClock
 	learned bool      // clock has observed the records of replica
@@ -98,8 +105,25 @@ func (r *registry) publish(key string) {
 		return
 	}
 	delete(r.stale, key)
+	if want == nil || !slices.Equal(failingChecks(key, have), failingChecks(key, want)) {
+		r.unconfirmed = true
+		wait.Notify(r.heartbeatDue)
+	}
 	r.metrics.writes.Inc()
 	r.written(key)
+}
+
+// failingChecks returns the IDs and statuses of the checks that do not pass in an encoded record,
+// which may be nil. Maintenance counts as such a check.
+func failingChecks(key string, value []byte) (failing []client.CheckResult) {
+	if rec := decodeRecord(key, value); rec != nil {
+		for _, c := range rec.Checks {
+			if c.Status != client.CheckPassing {
+				failing = append(failing, client.CheckResult{ID: c.ID, Status: c.Status})
+			}
+		}
+	}
+	return failing
 }
 
 // verify marks one of the node's keys as stale if it is not as it should be. That happens

@@ -37,6 +37,7 @@ type registry struct {
 	checks   map[string]*check      // by check ID
 	probes   int                    // number of checks without a TTL
 	declared map[string]*definition // the declarations in effect; see Declarations.byID
+	lagging  map[string]*definition // what the store still has, or nil, for each ID whose maintenance awaits disk space
 	closed   bool
 	publisher
 	previousRun
@@ -58,7 +59,8 @@ type holder struct{ service client.Service }
 // returns the ID and its new definition, which is nil for a removal.
 //
 // Like a write to an eventual keyspace, the change replicates while it is being written to
-// disk. change returns once it is there. If that fails, change restores the previous definition.
+// disk. change returns once it is there. If that fails, change restores the previous definition,
+// except for a change of maintenance on a full disk; see registry.save.
 func (r *registry) change(decide func() (id string, next *definition, err error)) error {
 	r.changeMu.Lock()
 	defer r.changeMu.Unlock()
@@ -96,11 +98,7 @@ func (r *registry) commit(id string, next *definition) (err error) {
 		toStore = e.persistent()
 	}
 	if !reflect.DeepEqual(stored, toStore) {
-		// Only a hold's release changes entries without changeMu, and held entries are never
-		// stored. So this entry stays as it is while mu is unlocked.
-		r.mu.Unlock()
-		err = r.store.save(stored, toStore)
-		r.mu.Lock()
+		err = r.save(id, stored, toStore)
 	}
 	if err != nil {
 		r.install(id, previous)
@@ -110,7 +108,8 @@ func (r *registry) commit(id string, next *definition) (err error) {
 	return err
 }
 
-// stored returns what the store has for an ID, or nil. The caller holds r.mu.
+// stored returns what the store has for an ID, or will have once the disk has space, or nil.
+// The caller holds r.mu.
 func (r *registry) stored(id string) *definition {
 	if e := r.entries[id]; e != nil {
 		return cmp.Or(e.persistent(), r.additions[id])
@@ -185,7 +184,7 @@ func (r *registry) install(id string, next *definition) {
 	}
 	e := &entry{definition: next, key: keyOf(r.node, &next.Service)}
 	r.entries[id] = e
-	wait.Notify(r.unsaved) // e may need more frequent heartbeats
+	wait.Notify(r.heartbeatDue) // e may need more frequent heartbeats
 	states := make(map[string]checkState)
 	if old == nil {
 		r.inherit(e, states)

@@ -28,15 +28,22 @@ const (
 	additionsTimeout = 10 * time.Minute
 	// minHeartbeatInterval is the shortest time between two periodic heartbeats.
 	minHeartbeatInterval = 2 * pulse.Beat
+	// confirmTimeout is how long a change of health may take to reach the disk before the node
+	// revokes its heartbeat.
+	confirmTimeout = time.Second
 
 	unknownDowntime = time.Duration(math.MaxInt64)
+
+	saveFailure = "failed to save the state of the service catalog; after a restart, this node may report outdated statuses"
 )
 
 // A previousRun is the part of a registry that describes the node's previous run.
 // registry.mu protects it.
 type previousRun struct {
-	downtime  time.Duration
-	graceEnds time.Time // until then, new entries inherit from the records of the previous run
+	downtime    time.Duration
+	noHeartbeat bool      // that run left a replica, but no heartbeat
+	revoked     bool      // that run revoked its heartbeat, because its records on disk were outdated
+	graceEnds   time.Time // until then, new entries inherit from the records of the previous run
 	// keepsRecords is set if those records stay published until graceEnds. Otherwise they
 	// are deleted at once, and deleted holds them for inherit.
 	keepsRecords bool
@@ -100,7 +107,10 @@ func (r *registry) leftover(key string) *record {
 // short restart does not make a healthy instance critical. It stores the states of checks in
 // states. The caller holds r.mu.
 func (r *registry) inherit(e *entry, states map[string]checkState) {
-	if previous := r.leftover(e.key); previous != nil {
+	previous := r.leftover(e.key)
+	// A run that sets Inc also writes heartbeats, unless its disk is full.
+	outdated := r.revoked && time.Now().Before(r.graceEnds) || r.noHeartbeat && previous != nil && previous.Inc != ""
+	if previous != nil {
 		e.last = previous
 		for _, c := range previous.Checks {
 			switch {
@@ -108,19 +118,20 @@ func (r *registry) inherit(e *entry, states map[string]checkState) {
 				if checkStatus(c.Status) == nil {
 					states[e.currentCheckID(c.ID)] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
 				}
-			case e.transient: // otherwise the disk has the truth
+			case e.held || e.transient && !outdated: // otherwise the disk has the truth
 				d := *e.definition
 				d.Maintenance, d.Reason, e.definition = true, c.Notes, &d
 			}
 		}
 	}
 	for _, def := range e.Service.Checks {
-		if r.downtime < resultLifetime(&def) {
+		if !outdated && r.downtime < resultLifetime(&def) {
 			continue
 		}
 		delete(states, def.ID)
-		// The initial status in a definition from the disk is as old as any result.
-		if e.restored || slices.Contains(e.addedChecks, def.ID) {
+		// The initial status in a definition from the disk is as old as any result. If the record
+		// is outdated, a lost result may have replaced the initial status of a transient service too.
+		if e.restored || outdated && e.transient || slices.Contains(e.addedChecks, def.ID) {
 			const output = "No result since the node started."
 			states[def.ID] = checkState{status: client.CheckCritical, output: output, publishedOutput: output, placeholder: true}
 		}
@@ -166,21 +177,14 @@ func (r *registry) dropAdditions() error {
 	return nil
 }
 
-// prepareNextRun keeps on disk what the node's next run needs to know: when this run ended,
-// and which nodes were down. It returns when ctx is done. It has a goroutine of its own, so
-// that a slow disk does not delay the view.
+// prepareNextRun keeps on disk what the node's next run needs to know: which nodes were down, and
+// the maintenance for which the disk had no space. It returns when ctx is done. It has a goroutine
+// of its own, so that a slow disk does not delay the view.
 func (c *Catalog) prepareNextRun(ctx context.Context) {
 	r, savedVersion, failing := c.registry, uint64(0), false
 	additionsEnd := time.After(additionsTimeout)
 	for {
-		var err error
-		var heartbeat <-chan time.Time
-		if now := time.Now(); !r.isEmpty() {
-			err = r.store.saveHeartbeat(now)
-			if interval := r.heartbeatInterval(); interval > 0 {
-				heartbeat = time.After(pulse.Until(now, interval))
-			}
-		}
+		lags, err := r.saveLagging()
 		if down, version := c.view.downSince(savedVersion); version != savedVersion && c.replica.Load() != nil {
 			if failure := r.store.saveDown(down); failure != nil {
 				err = failure
@@ -189,14 +193,18 @@ func (c *Catalog) prepareNextRun(ctx context.Context) {
 			}
 		}
 		if err != nil && !failing {
-			r.log.Warn("failed to save the state of the service catalog; after a restart, this node may report outdated statuses", "err", err)
+			r.log.Warn(saveFailure, "err", err)
 		}
 		if failing = err != nil; ctx.Err() != nil {
 			return
 		}
+		var retry <-chan time.Time
+		if lags || failing {
+			retry = time.After(retryInterval)
+		}
 		select {
 		case <-ctx.Done(): // save once more
-		case <-heartbeat:
+		case <-retry:
 		case <-r.unsaved:
 		case <-additionsEnd:
 			if err := r.dropAdditions(); err != nil {
@@ -204,4 +212,65 @@ func (c *Catalog) prepareNextRun(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// saveHeartbeats records until when the node has run, and returns when ctx is done.
+//
+// A heartbeat vouches for the node's records in its replica, from which the next run takes the
+// results of checks. So while the disk lacks a change of health, saveHeartbeats revokes the
+// heartbeat. It has a goroutine of its own, so that no other file's fsync can delay that.
+func (c *Catalog) saveHeartbeats(ctx context.Context) {
+	r, revoked, failing := c.registry, c.registry.revoked, false
+	for {
+		last := ctx.Err() != nil
+		var err error
+		var next <-chan time.Time
+		switch diskErr := c.confirmRecords(); {
+		case diskErr != nil:
+			if !revoked {
+				r.log.Warn("the latest health of this node's services is not on disk; if the node restarts now, its checks are critical until their next result", "err", diskErr)
+				err = r.store.revokeHeartbeat()
+			}
+			revoked, next = err == nil, time.After(retryInterval)
+		case revoked || !r.isEmpty():
+			now := time.Now()
+			revoked, err = false, r.store.saveHeartbeat(now)
+			if interval := r.heartbeatInterval(); interval > 0 {
+				next = time.After(pulse.Until(now, interval))
+			}
+		}
+		if err != nil && !failing {
+			r.log.Warn(saveFailure, "err", err)
+		}
+		failing = err != nil
+		if last {
+			return
+		}
+		select {
+		case <-ctx.Done(): // save once more
+		case <-next:
+		case <-r.heartbeatDue:
+		}
+	}
+}
+
+// confirmRecords returns an error unless the disk has every change of health that the node has published.
+func (c *Catalog) confirmRecords() error {
+	r := c.registry
+	r.mu.Lock()
+	unconfirmed := r.unconfirmed
+	r.unconfirmed = false
+	r.mu.Unlock()
+	if !unconfirmed {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), confirmTimeout) // also during a shutdown
+	defer cancel()
+	err := c.cfg.AwaitDisk(ctx)
+	if err != nil {
+		r.mu.Lock()
+		r.unconfirmed = true
+		r.mu.Unlock()
+	}
+	return err
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
@@ -77,7 +78,7 @@ type storeContents struct {
 	additions    map[string]*definition // by service ID
 	damaged      []string               // the paths of the definitions that failed with errDamaged
 	hasHeartbeat bool
-	heartbeat    time.Time // zero if the file is damaged
+	heartbeat    time.Time // zero if the file is damaged, or the heartbeat was revoked
 	down         []string
 }
 
@@ -157,6 +158,9 @@ func (s store) read(path string) (*definition, error) {
 		err = errors.New("it was not written by meshkv")
 	case d.Service.ID != "":
 		d.Service, err = normalizeService(d.Service)
+		if d.transient {
+			d.Service.Weights = client.ServiceWeights{} // as in definition.persistent, so that equal additions are not saved again
+		}
 	default:
 		for i := 0; i < len(d.Service.Checks) && err == nil; i++ {
 			d.Service.Checks[i], err = normalizeCheck(d.Service.Checks[i])
@@ -206,11 +210,25 @@ func (s store) saveHeartbeat(now time.Time) error {
 	return errors.Join(err, f.Close())
 }
 
+// revokeHeartbeat makes the next run distrust the records in the node's replica. It needs no free space.
+func (s store) revokeHeartbeat() error {
+	path := filepath.Join(s.dir, heartbeatFile)
+	err := durable.OverwriteText(path, time.Time{}.AppendFormat(nil, heartbeatLayout))
+	if oserr.DiskFull(err) { // a copy-on-write file system needs space even for that
+		err = os.Remove(path)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // a missing heartbeat vouches for nothing either
+	}
+	return err
+}
+
 func (s store) saveDown(names []string) error {
 	return s.replace(filepath.Join(s.dir, downFile), []byte(strings.Join(names, "\n")+"\n"))
 }
 
-// replace writes a file of the store durably.
+// replace writes a file of the store durably. If the disk has no space for a second copy of
+// the file, replace overwrites the file in place.
 func (s store) replace(path string, text []byte) error {
 	err := os.Mkdir(s.dir, 0o700)
 	if err == nil {
@@ -219,5 +237,8 @@ func (s store) replace(path string, text []byte) error {
 	if err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return durable.ReplaceFile(path, text)
+	if err = durable.ReplaceFile(path, text); oserr.DiskFull(err) && durable.OverwriteText(path, text) == nil {
+		return nil
+	}
+	return err
 }

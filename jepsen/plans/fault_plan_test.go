@@ -25,6 +25,7 @@ var fixedPlans = map[string]string{
 		"fault/cut:2+leader+overlap undo/consul-keys:1+whole",
 	"hosts with a failed agent and a low disk": "open servers=1 agents=2 workloads=dns,files,owners,keys " +
 		"fault/kill+agent+long fault/low-disk+agent+overlap push+staged",
+	"drain a host with a full disk":       "open servers=1 agents=1 workloads=dns drain+agent+restart",
 	"DNS on a full and a hung disk":       "open servers=1 agents=1 workloads=dns,keys,sets,batches fault/full-disk+agent+restart+long fault/hung-disk+agent+long",
 	"restarts without space or memory":    "open servers=1 agents=1 workloads=dns fault/low-disk+agent+restart fault/memory-limit+agent+restart",
 	"DNS beside a refused clock":          "open servers=1 agents=2 workloads=dns fault/wrong-clock+agent+restart+long",

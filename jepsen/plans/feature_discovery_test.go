@@ -10,6 +10,7 @@ import (
 
 	"github.com/miekg/dns"
 
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 )
 
@@ -69,7 +70,7 @@ func (r *faultRun) lookUp(ctx context.Context, n *managedNode, name string) (por
 }
 
 // drain takes a service through its life. The DNS of its own host must follow each command, and
-// that of all hosts the last one.
+// that of all hosts the last one. With operator.Restart, the host is also drained and restarted on a full disk.
 func (r *faultRun) drain(s operator.Step) (skipped string) {
 	at := r.operatorAt(s)
 	await := func(n *managedNode, instances int, after string) {
@@ -84,6 +85,20 @@ func (r *faultRun) drain(s operator.Step) (skipped string) {
 	for i, line := range []string{"register db --port 5432 --check-ttl 24h", "check service:db passing", "maintenance db on", "maintenance db off", "deregister db"} {
 		r.succeed(at, strings.Fields("service "+line)...)
 		await(at, i%2, line)
+		if line == "maintenance db off" && s.Has(operator.Restart) {
+			r.awaitRecovery()
+			at.disk().SetFree(0)
+			for j, line := range []string{"maintenance db on", "maintenance db off", "check service:db critical"} {
+				r.require(r.run(at, strings.Fields("service "+line)...))
+				await(at, j%2, line)
+			}
+			r.crash(at)
+			r.start(at)
+			await(at, 0, "a restart on a full disk")
+			at.disk().SetFree(nodetest.DiskSize)
+			r.extendFaults(0)
+			r.awaitRecovery()
+		}
 	}
 	r.verifyFeatures()
 	for _, n := range r.nodes {

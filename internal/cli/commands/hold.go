@@ -3,7 +3,9 @@ package commands
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os/exec"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -55,7 +57,9 @@ func (a *app) holdEntry(ctx context.Context, what string, entry client.HoldEntry
 	}
 	starting, cancel := a.deadline(ctx)
 	defer cancel()
-	c, err := a.dialer().Connect(starting)
+	dialer := a.dialer()
+	dialer.Logger = slog.New(&holdReporter{Handler: slog.DiscardHandler, what: what, note: a.note})
+	c, err := dialer.Connect(starting)
 	if err != nil {
 		return err
 	}
@@ -83,6 +87,32 @@ func (a *app) holdEntry(ctx context.Context, what string, entry client.HoldEntry
 		return fmt.Errorf("%s is no longer held: %w", what, lost)
 	}
 	return err
+}
+
+// A holdReporter is a log handler that turns the messages of a client's only hold into notes. The
+// hold logs an error if it cannot create its entry again, and an info message once it has.
+type holdReporter struct {
+	slog.Handler
+	what    string
+	note    func(...string)
+	missing atomic.Bool
+}
+
+func (h *holdReporter) Enabled(_ context.Context, level slog.Level) bool {
+	return level == slog.LevelError || level == slog.LevelInfo
+}
+
+func (h *holdReporter) Handle(_ context.Context, r slog.Record) error {
+	failed := r.Level == slog.LevelError
+	if h.missing.Swap(failed) && !failed {
+		h.note(h.what + " is held again")
+	}
+	for attr := range r.Attrs {
+		if failed && attr.Key == "err" {
+			h.note(fmt.Sprintf("%s is not held at the moment, and meshkv keeps trying: %s", h.what, display.OneLine(attr.Value.String())))
+		}
+	}
+	return nil
 }
 
 // whileHolding runs argv, and closes h as soon as that command exits. Without a

@@ -16,6 +16,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -216,9 +217,17 @@ func (a *app) serviceMaintenanceCommand() *cobra.Command {
 			if args[1] != "on" && args[1] != "off" {
 				return usererr.Usagef("unexpected argument %q: usage: %s", args[1], cmd.UseLine())
 			}
-			return a.changeService(cmd.Context(), "updated", args[0], func(ctx context.Context, catalog client.ServiceCatalog) error {
+			err := a.changeService(cmd.Context(), "updated", args[0], func(ctx context.Context, catalog client.ServiceCatalog) error {
 				return catalog.SetMaintenance(ctx, args[0], args[1] == "on", reason)
 			})
+			if err == nil {
+				// The change has succeeded, even if the node no longer answers.
+				_ = a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
+					a.note(notes.UnsavedMaintenance(ctx, c))
+					return nil
+				})
+			}
+			return err
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "why the instance is in maintenance")

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/spelling"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // limit bounds the queries for one note, so that most of the command's time remains for its task.
@@ -239,4 +240,20 @@ func Held(ctx context.Context, c client.Caller, keyspace, key string) string {
 		return ""
 	}
 	return fmt.Sprintf("replaced the value of %s/%s, which does not return when the hold ends; 'meshkv history %[1]s/%[2]s' shows it", keyspace, key)
+}
+
+// UnsavedMaintenance returns a note if a restart of the node would undo a change of maintenance.
+func UnsavedMaintenance(ctx context.Context, c client.Cluster) string {
+	ctx, cancel := limit(ctx)
+	defer cancel()
+	st, err := c.Status(ctx)
+	if err != nil {
+		return ""
+	}
+	for _, p := range st.Problems() {
+		if p.Code == problem.MaintenanceUnsaved {
+			return p.Cause + "; " + p.Fix
+		}
+	}
+	return ""
 }

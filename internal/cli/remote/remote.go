@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 	"time"
 
@@ -62,6 +63,8 @@ type Dialer struct {
 	Timeout time.Duration
 	// Dial opens connections. Default: [client.Dial].
 	Dial DialFunc
+	// Logger becomes the [client.DialOptions.Logger] of each connection. It may be nil.
+	Logger *slog.Logger
 }
 
 // Connect opens a connection to d.Addr.
@@ -158,7 +161,7 @@ func (d *Dialer) dial(ctx context.Context, addrs string, o *client.DialOptions) 
 }
 
 func (d *Dialer) options() *client.DialOptions {
-	o := client.DialOptions{Timeout: d.Timeout, GiveUpAfter: WatchTimeout, AccessToken: d.AccessToken}
+	o := client.DialOptions{Timeout: d.Timeout, GiveUpAfter: WatchTimeout, AccessToken: d.AccessToken, Logger: d.Logger}
 	if o.Timeout <= 0 {
 		o.Timeout = NoTimeout // zero would select the client's default
 	}

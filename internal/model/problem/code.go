@@ -41,21 +41,22 @@ const (
 
 // Problems of machines.
 const (
-	Clock          Code = "clock"           // a clock is wrong
-	DiskFull       Code = "disk_full"       // free disk space is below the reserve
-	DiskSlow       Code = "disk_slow"       // writes take too long to reach the disk
-	DiskUnwritable Code = "disk_unwritable" // the data directory cannot be written
-	StoreDamaged   Code = "store_damaged"   // the data directory keeps the files of a damaged store, in the directory in Subject
-	ServiceDamaged Code = "service_damaged" // the file in Subject, which held a registered service, is damaged
-	Files          Code = "files"           // file descriptors are running out
-	Connections    Code = "connections"     // the connection limit in Subject is nearly reached
-	Neighbors      Code = "neighbors"       // the kernel's neighbor (ARP) table is too small for the members
-	Memory         Code = "memory"          // memory is running out
-	NotReady       Code = "not_ready"       // a node that has been running for a while is not ready
-	Version        Code = "version"         // members run different versions
-	ReplicaBehind  Code = "replica_behind"  // a node's replicas lack writes, because its disk stores none
-	Setting        Code = "setting"         // agents disagree on the setting in Subject
-	PushFailed     Code = "push_failed"     // hosts have failed to apply a push of the directory in Subject
+	Clock              Code = "clock"               // a clock is wrong
+	DiskFull           Code = "disk_full"           // free disk space is below the reserve
+	DiskSlow           Code = "disk_slow"           // writes take too long to reach the disk
+	DiskUnwritable     Code = "disk_unwritable"     // the data directory cannot be written
+	StoreDamaged       Code = "store_damaged"       // the data directory keeps the files of a damaged store, in the directory in Subject
+	ServiceDamaged     Code = "service_damaged"     // the file in Subject, which held a registered service, is damaged
+	MaintenanceUnsaved Code = "maintenance_unsaved" // the node in Subject has no disk space to store a change of maintenance
+	Files              Code = "files"               // file descriptors are running out
+	Connections        Code = "connections"         // the connection limit in Subject is nearly reached
+	Neighbors          Code = "neighbors"           // the kernel's neighbor (ARP) table is too small for the members
+	Memory             Code = "memory"              // memory is running out
+	NotReady           Code = "not_ready"           // a node that has been running for a while is not ready
+	Version            Code = "version"             // members run different versions
+	ReplicaBehind      Code = "replica_behind"      // a node's replicas lack writes, because its disk stores none
+	Setting            Code = "setting"             // agents disagree on the setting in Subject
+	PushFailed         Code = "push_failed"         // hosts have failed to apply a push of the directory in Subject
 )
 
 // Problems of a secured cluster.

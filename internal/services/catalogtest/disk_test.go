@@ -23,6 +23,7 @@ func TestRestartWithoutSpace(t *testing.T) {
 				m, peer := machines[0], machines[1]
 				stored := client.Service{Name: "stored", Checks: []client.HealthCheck{{TTL: time.Hour, Status: client.CheckPassing}}}
 				register(t, m, stored)
+				nodetest.Settle(time.Second) // the node creates the file for its heartbeats
 				m.Disk.SetFree(free)
 				m.Crash()
 				m.Start()

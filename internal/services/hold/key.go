@@ -39,6 +39,7 @@ type heldKey struct {
 	// These fields belong to maintain while it runs.
 	version client.Version // of the last write
 	session client.Session
+	failing bool // the latest attempt to write the key again has failed
 }
 
 // holdKey writes the key, and starts to maintain it.
@@ -115,7 +116,11 @@ func (k *heldKey) rewriteWhenMissing(ctx context.Context) error {
 			exists = ev.Type == client.EventPut
 		}
 		if !exists && (ev.Type == client.EventDelete || ev.Type == client.EventSynced) {
-			if err := k.write(ctx); err != nil {
+			err := k.write(ctx)
+			if err != nil && !k.failing && ctx.Err() == nil {
+				k.cfg.Logger.Warn("failed to write a held key again, so it is missing; retrying", "keyspace", k.entry.Keyspace, "err", err)
+			}
+			if k.failing = err != nil; k.failing {
 				return err
 			}
 			if err := wait.Sleep(ctx, rewritePause); err != nil {

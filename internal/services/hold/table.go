@@ -5,6 +5,7 @@ package hold
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -19,6 +20,9 @@ import (
 
 // releaseTimeout limits the removal of a key, which needs a quorum in a strong keyspace.
 const releaseTimeout = 2 * time.Second
+
+// warningInterval limits the warnings about rejected holds, whose clients retry every second.
+const warningInterval = time.Minute
 
 // Config holds the dependencies of a Table. All fields are required.
 type Config struct {
@@ -36,8 +40,9 @@ type Config struct {
 type Table struct {
 	cfg Config
 
-	mu    sync.Mutex     // protects holds
-	holds map[*Hold]bool // nil after Close
+	mu     sync.Mutex     // protects the fields below
+	holds  map[*Hold]bool // nil after Close
+	warned time.Time      // when warnIfFull last logged
 }
 
 // NewTable returns an empty table. The caller must Close it.
@@ -55,6 +60,7 @@ func (t *Table) Open(ctx context.Context, e client.HoldEntry) (*Hold, error) {
 	case isKey:
 		k, err := holdKey(ctx, &t.cfg, e)
 		if err != nil {
+			t.warnIfFull(e.Keyspace, err)
 			return nil, err
 		}
 		h.stop, h.remove = k.stop, k.remove
@@ -76,6 +82,16 @@ func (t *Table) Open(ctx context.Context, e client.HoldEntry) (*Hold, error) {
 		return nil, client.ErrDraining
 	}
 	return h, nil
+}
+
+// warnIfFull logs that a hold was rejected for lack of disk space or memory.
+func (t *Table) warnIfFull(keyspace string, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if errors.Is(err, client.ErrFull) && time.Since(t.warned) >= warningInterval {
+		t.warned = time.Now()
+		t.cfg.Logger.Warn("rejected a hold, so its key is missing", "keyspace", keyspace, "err", err)
+	}
 }
 
 // Len returns the number of open holds.

@@ -96,7 +96,7 @@ const (
 	PushBack    Procedure = "push-back"    // push files, and return to the earlier ones
 	Salvage     Procedure = "salvage"      // damage a node's store, and salvage it
 	Reload      Procedure = "reload"       // reload a node's configuration
-	Drain       Procedure = "drain"        // register a service, put it into maintenance, and deregister it
+	Drain       Procedure = "drain"        // register a service, put it into maintenance, and deregister it; with Restart, also on a full disk
 	RotateToken Procedure = "rotate-token" // create, replace and remove an access token
 	ReleaseLock Procedure = "release-lock" // release the lock of a client that hangs
 	CopyRedis   Procedure = "copy-redis"   // copy a Redis database to another one
@@ -185,7 +185,7 @@ var procedures = []procedureSpec{
 	{name: PushBack, options: []Option{Agent}},
 	{name: Salvage, options: []Option{Agent, Kill}},
 	{name: Reload, options: []Option{Agent, Busy}},
-	{name: Drain, options: []Option{Agent}},
+	{name: Drain, options: []Option{Agent, Restart}},
 	{name: RotateToken, securedOnly: true},
 	{name: ReleaseLock, options: []Option{Agent}},
 	{name: CopyRedis, options: []Option{Agent}},

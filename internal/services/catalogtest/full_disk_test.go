@@ -1,0 +1,181 @@
+package catalogtest
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+var (
+	passingHour = []client.HealthCheck{{ID: "up", TTL: time.Hour, Status: client.CheckPassing}}
+	transiently = &client.RegisterOptions{Transient: true}
+)
+
+// fill leaves no space on the disk of m, once that has all earlier changes.
+func fill(m *nodetest.Machine) {
+	nodetest.Settle(settled)
+	m.Disk.SetFree(0)
+}
+
+// restartFull restarts m on its full disk.
+func restartFull(t *testing.T, m *nodetest.Machine, crash bool) {
+	if crash {
+		m.Crash()
+	} else {
+		_ = m.Node.Stop(t.Context()) // may fail to save the latest writes
+	}
+	m.Start()
+}
+
+func TestRestartOnFullDiskRevivesNothing(t *testing.T) {
+	t.Parallel()
+	fail := func(t *testing.T, s client.ServiceCatalog) error {
+		return s.UpdateCheck(t.Context(), "up", client.CheckCritical, "")
+	}
+	for name, test := range map[string]struct {
+		checks    []client.HealthCheck
+		transient bool
+		change    func(*testing.T, client.ServiceCatalog) error
+		want      string
+	}{
+		"check":           {passingHour, false, fail, "a1/web=critical"},
+		"transient check": {passingHour, true, fail, "a1/web=critical"},
+		"deregistration":  {nil, false, func(t *testing.T, s client.ServiceCatalog) error { return s.Deregister(t.Context(), "web") }, ""},
+		"maintenance": {nil, false, func(t *testing.T, s client.ServiceCatalog) error {
+			return s.SetMaintenance(t.Context(), "web", true, "")
+		}, "a1/web=critical"},
+		"no change": {passingHour, false, func(*testing.T, client.ServiceCatalog) error { return nil }, "a1/web=passing"},
+	} {
+		for stop, crash := range map[string]bool{"stop": false, "crash": true} {
+			t.Run(name+"/"+stop, func(t *testing.T) {
+				nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+					machines := c.Form(nodetest.Shape{Agents: 2})
+					m, peer, web := machines[0], machines[1], client.Service{Name: "web", Checks: test.checks}
+					must(t, m.Node.Services().Register(t.Context(), web, &client.RegisterOptions{Transient: test.transient}))
+					fill(m)
+					must(t, test.change(t, m.Node.Services()))
+					await(t, peer, "web", test.want)
+					c.Net.Isolate(m.Name()) // only the disk can tell the node what happened
+					for range 2 {
+						restartFull(t, m, crash)
+						if test.transient {
+							must(t, m.Node.Services().Register(t.Context(), web, transiently))
+						}
+						nodetest.Settle(time.Second)
+					}
+					c.Net.Heal()
+					wantFirstAnswer(t, m, "web", test.want)
+					nodetest.Settle(settled)
+					await(t, peer, "web", test.want)
+				})
+			})
+		}
+	}
+}
+
+// The record of a deregistered instance must not return for the grace period after a short restart.
+func TestDeregistrationOnFullDiskSurvivesShortRestart(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		register(t, m, client.Service{Name: "web"})
+		must(t, m.Node.Services().Register(t.Context(), client.Service{Name: "other"}, transiently))
+		fill(m)
+		must(t, m.Node.Services().Deregister(t.Context(), "web"))
+		restartFull(t, m, true)
+		wantFirstAnswer(t, m, "web", "")
+	})
+}
+
+func TestResultsCountAgainOnceTheDiskHasThem(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		register(t, m, client.Service{Name: "web", Checks: passingHour})
+		fill(m)
+		must(t, m.Node.Services().UpdateCheck(t.Context(), "up", client.CheckWarning, ""))
+		nodetest.Settle(settled)
+		m.Disk.SetFree(nodetest.DiskSize)
+		nodetest.Settle(settled)
+		m.Crash()
+		m.Start()
+		wantFirstAnswer(t, m, "web", "a1/web=warning")
+	})
+}
+
+// A node that got its first service on a full disk could not create the file for its heartbeats.
+func TestResultWithoutHeartbeatIsNotTrusted(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		register(t, m, client.Service{Name: "web", Checks: passingHour})
+		m.Stop()
+		must(t, os.Remove(filepath.Join(m.Disk.Dir, "services", "heartbeat")))
+		m.Start()
+		wantFirstAnswer(t, m, "web", "a1/web=critical")
+	})
+}
+
+func TestMaintenanceOnFullDisk(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		id                 string
+		declared, needFile bool
+	}{
+		"stored service":   {id: "web"},
+		"declared service": {id: "web", declared: true, needFile: true},
+		"node":             {needFile: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				machines := c.Form(nodetest.Shape{Agents: 2})
+				m, peer := machines[0], machines[1]
+				define := func() {
+					if test.declared {
+						declare(t, m, "web")
+					} else {
+						register(t, m, client.Service{Name: "web"})
+					}
+				}
+				warns := func() bool {
+					st, err := m.Node.Status(t.Context())
+					must(t, err)
+					return slices.ContainsFunc(st.Problems(), func(p client.Problem) bool { return strings.Contains(p.Cause, "maintenance") })
+				}
+				set := func(on bool, want string) {
+					t.Helper()
+					must(t, m.Node.Services().SetMaintenance(t.Context(), test.id, on, "disk"))
+					define() // an unchanged definition needs no space
+					if took := await(t, peer, "web", want); took > 2*time.Second {
+						t.Errorf("the peer followed after %v", took)
+					}
+					if got := warns(); got != (on && test.needFile) {
+						t.Errorf("maintenance: %t, warning: %t", on, got)
+					}
+				}
+				define()
+				fill(m)
+				set(true, "a1/web=critical")
+				set(false, "a1/web=passing")
+				set(true, "a1/web=critical")
+
+				m.Disk.SetFree(nodetest.DiskSize)
+				nodetest.Await(t, "the disk catches up", func() bool { return !warns() })
+				fill(m)
+				restartFull(t, m, true)
+				define()
+				wantFirstAnswer(t, m, "web", "a1/web=critical")
+				set(false, "a1/web=passing")
+				restartFull(t, m, true)
+				define()
+				wantFirstAnswer(t, m, "web", "a1/web=passing")
+			})
+		})
+	}
+}
