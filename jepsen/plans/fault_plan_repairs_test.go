@@ -264,12 +264,13 @@ func (r *faultRun) restoreCluster(s operator.Step) (skipped string) {
 	}
 	r.awaitRecovery()
 	r.verifyFeatures()
+	r.restored = result{}
 	r.performAndCheck(s)
 	r.admitLocalClients()
 	if f := r.feature(movedFeature); f != nil && !s.Has(operator.InPlace) {
 		f.locate(r.saved.movedTo)
 	}
-	r.rewrite(s, r.features, result{}, func(f *feature, model *operator.Register, now string) operator.Values {
+	r.rewrite(s, r.features, r.restored, func(f *feature, model *operator.Register, now string) operator.Values {
 		if !s.Has(operator.InPlace) {
 			now = operator.Absent
 		}

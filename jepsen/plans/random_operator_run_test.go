@@ -58,6 +58,7 @@ type operatorRun struct {
 	strong      []string        // strong keyspaces, without the placement table
 	destroyed   map[string]bool // IDs of replicas whose Raft state was deleted
 	accessToken string          // empty unless the cluster is secured
+	restored    result          // of the last restore into a running cluster
 	backup      *savedBackup
 	lastVerdict string // doctor's most recent result
 	reached     int    // number of steps that have started
@@ -534,6 +535,11 @@ func (r *operatorRun) pipe(ctx context.Context, at *managedNode, input string, a
 // must runs a command that has to succeed, and returns its stdout. If the command fails
 // during a fault, the operator repeats it afterwards.
 func (r *operatorRun) must(at *managedNode, args ...string) string {
+	return r.mustRun(at, args...).stdout
+}
+
+// mustRun is like must, but returns the whole result.
+func (r *operatorRun) mustRun(at *managedNode, args ...string) result {
 	disturbed := r.disturbed(time.Now())
 	res := r.run(at, args...)
 	if res.code != codeOK && disturbed {
@@ -543,7 +549,7 @@ func (r *operatorRun) must(at *managedNode, args ...string) string {
 	if res.code != codeOK {
 		r.failf(operator.Stuck, "at %s: meshkv %s: exit %d: %s", at.name, strings.Join(args, " "), res.code, display.OneLine(res.stderr))
 	}
-	return res.stdout
+	return res
 }
 
 // recoveryTime is how long the operator's time limits stay suspended after a fault.

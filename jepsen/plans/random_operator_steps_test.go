@@ -411,7 +411,7 @@ func (r *operatorRun) restore(s operator.Step) (skipped string) {
 	}
 	if s.Has(operator.InPlace) {
 		r.load.burst()
-		r.must(r.target(s), "restore", r.backup.path, "--wins", "backup", "--exact")
+		r.restored = r.mustRun(r.target(s), "restore", r.backup.path, "--wins", "backup", "--exact")
 		r.oracle.AllowLoss(r.backup.complete, time.Now())
 		return ""
 	}

@@ -40,15 +40,17 @@ func (t *Target) Fences(ctx context.Context, revision uint64) (fences Fences, er
 	}
 	span := consulmount.Fences()
 	span.Revision = revision
-	err = t.scanKeys(ctx, span, func(e *client.StrongEntry) {
+	for e, err := range t.scanKeys(ctx, span) {
+		if errors.Is(err, client.ErrDenied) {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
 		if prefix, ok := program.FencedPrefix(e.Key, e.LockIndex); ok {
 			fences = append(fences, prefix)
 		}
-	})
-	if errors.Is(err, client.ErrDenied) {
-		return nil, nil
 	}
-	return fences, err
+	return fences, nil
 }
 
 // FencesAt is like Fences for the time of past.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/managed"
 )
 
 // A KeyState is the contents of a key, expressed as the changes that would recreate the
@@ -20,6 +21,8 @@ type KeyState struct {
 	Kind         client.Type
 	Changes      []KeyChange
 	Unexportable string // describes contents that changes cannot recreate, such as "a log"; empty if there are none
+	// Owner is the kind of a key in a strong keyspace, or in a backup of one.
+	Owner managed.Kind
 
 	expired int // values that withoutExpired has removed
 }
@@ -98,8 +101,9 @@ func (k *KeyState) Add(c client.Change, expires time.Time, ephemeral bool) {
 	c.Key, c.Expires = k.Key, expires
 	p := KeyChange{Change: c}
 	if c.Verb == client.VerbPut { // only the backup of a strong keyspace has metadata
-		p.Flags, _ = metadata(&c)
-		p.N = 0
+		flags, lockIndex := metadata(&c)
+		k.Owner = managed.Classify(managed.Entry{Key: k.Key, HasTTL: !expires.IsZero(), Flags: flags, LockIndex: lockIndex})
+		p.Flags, p.N = flags, 0
 	}
 	k.Changes = append(k.Changes, p)
 }

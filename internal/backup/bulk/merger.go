@@ -8,16 +8,19 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/managed"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // A Merger compares a keyspace with an export or a backup, and writes the differences
-// in batches.
+// in batches. It leaves alone the records that package managed protects, and lists them.
 type Merger struct {
 	*Target
 	Exact       bool // also delete keys that are not in the source
 	OnlyMissing bool // only add keys that do not exist yet
 	Override    bool // write even if the keyspace is frozen or over its limits
 	DryRun      bool // only count the changes
+	Quiet       bool // do not list the protected records
 
 	// Skip, if not nil, is called for each key with the changes that would turn have into want.
 	// If it returns true, the key is left alone.
@@ -28,6 +31,7 @@ type Merger struct {
 	Applied int // changes written
 	Expired int // values of the source that had expired
 
+	skips *SkipList
 	batch []client.Change
 	flags map[string]uint64 // the nonzero flags of the keys in batch
 	bytes int               // estimated size of batch
@@ -39,7 +43,7 @@ type Counts struct {
 	Put     int `json:"put"`
 	Deleted int `json:"deleted"`
 	Equal   int `json:"equal"`
-	Left    int `json:"left"` // keys left unchanged because exports cannot represent them, such as logs
+	Left    int `json:"left"` // keys left unchanged because they are protected, or exports cannot represent them
 }
 
 // Run compares the keys in the keyspace (have) with the keys in the source (want), and
@@ -47,7 +51,8 @@ type Counts struct {
 func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error], total int) error {
 	defer m.Conn.ShowProgress("")
 	seen := 0
-	m.flags = make(map[string]uint64)
+	m.flags, m.skips = make(map[string]uint64), m.SkipList(m.DryRun)
+	defer m.skips.Close()
 	err := Compare(have, want, func(have, want KeyState, now time.Time) error {
 		if seen++; seen%ProgressInterval == 0 {
 			m.Conn.ShowProgress(fmt.Sprintf("%s keys compared, %s in the source: %s put, %s deleted",
@@ -94,10 +99,16 @@ func (m *Merger) mergeKey(ctx context.Context, have, want KeyState, now time.Tim
 		m.Left++
 		return nil
 	}
-	changes := have.ChangesTo(want, now)
+	changes, obstacle := have.ChangesTo(want, now), m.Obstacle(have, want)
 	switch {
 	case m.Skip != nil && m.Skip(have, want, changes):
 		m.Left++
+		return nil
+	case len(changes) > 0 && obstacle != "":
+		m.Left++
+		if !m.Quiet {
+			m.skips.Add(have.Key, obstacle)
+		}
 		return nil
 	case len(changes) > 0 && len(want.Changes) == 0:
 		m.Deleted++
@@ -112,6 +123,21 @@ func (m *Merger) mergeKey(ctx context.Context, have, want KeyState, now time.Tim
 		m.flags[want.Key] = want.Changes[0].Flags
 	}
 	return m.add(ctx, changes)
+}
+
+// Obstacle says why a file must not replace the current key have with want, or returns "".
+func (t *Target) Obstacle(have, want KeyState) undo.Reason {
+	if len(have.Changes) == 0 && have.Unexportable == "" {
+		return ""
+	}
+	kind := have.Owner
+	switch {
+	case t.Strong == nil:
+		kind = managed.ClassifyEventual(have.Key)
+	case kind == managed.Plain && want.Owner == managed.SetNX && len(have.Changes) > 0 && !have.Changes[0].Expires.IsZero():
+		kind = managed.SetNX // a renewal with SET clears the LockIndex
+	}
+	return kind.Obstacle(managed.Repair{Source: managed.File}, managed.ActionOf(true, len(want.Changes) > 0))
 }
 
 // Flush a batch when it reaches half of the node's limits for one update. The other half

@@ -6,6 +6,7 @@ import (
 	"iter"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
@@ -26,18 +27,44 @@ func metadata(c *client.Change) (flags, lockIndex uint64) { return uint64(c.N), 
 // Keys yields the keys of the keyspace in byte order, with their flags. A nonzero
 // revision selects an earlier state of a strong keyspace.
 func (t *Target) Keys(ctx context.Context, revision uint64) iter.Seq2[KeyState, error] {
-	listed := currentKeys(ctx, t.Keyspace, t.Prefix, &client.ListOptions{Revision: revision})
 	if t.Strong == nil {
-		return listed
+		return currentKeys(ctx, t.Keyspace, t.Prefix, &client.ListOptions{Revision: revision})
 	}
 	return func(yield func(KeyState, error) bool) {
-		flags, err := t.readFlags(ctx, revision)
-		if err != nil {
-			yield(KeyState{}, err)
-			return
+		at := revision
+		if at == 0 {
+			var err error
+			if at, err = t.Revision(ctx); err != nil {
+				yield(KeyState{}, err)
+				return
+			}
 		}
-		withFlags(listed, flags)(yield)
+		// A listing omits the metadata, so read the same revision a second time.
+		listed := currentKeys(ctx, t.Keyspace, t.Prefix, &client.ListOptions{Revision: at})
+		next, stop := iter.Pull2(t.scanKeys(ctx, client.TxnGet{Key: t.Prefix, End: client.PrefixEnd(t.Prefix), Revision: at}))
+		defer stop()
+		var e client.StrongEntry
+		for k, err := range listed {
+			for more := true; more && err == nil && e.Key < k.Key; {
+				e, err, more = next()
+			}
+			if err == nil && e.Key == k.Key {
+				k.setMetadata(&e)
+			}
+			if !yield(k, err) || err != nil {
+				return
+			}
+		}
 	}
+}
+
+// setMetadata completes a key from a listing.
+func (k *KeyState) setMetadata(e *client.StrongEntry) {
+	hasTTL := false
+	for i := range k.Changes {
+		k.Changes[i].Flags, hasTTL = e.Flags, !k.Changes[i].Expires.IsZero()
+	}
+	k.Owner = managed.Classify(managed.Entry{Key: k.Key, Bound: k.Unexportable == BoundToNode, HasTTL: hasTTL, Flags: e.Flags, LockIndex: e.LockIndex})
 }
 
 // Storable returns keys without the properties that the keyspace cannot store.
@@ -45,15 +72,10 @@ func (t *Target) Storable(keys iter.Seq2[KeyState, error]) iter.Seq2[KeyState, e
 	if t.Strong != nil {
 		return keys
 	}
-	return withFlags(keys, nil)
-}
-
-// withFlags replaces the flags of each key with its entry in flags.
-func withFlags(keys iter.Seq2[KeyState, error], flags map[string]uint64) iter.Seq2[KeyState, error] {
 	return func(yield func(KeyState, error) bool) {
 		for k, err := range keys {
 			for i := range k.Changes {
-				k.Changes[i].Flags = flags[k.Key]
+				k.Changes[i].Flags = 0
 			}
 			if !yield(k, err) {
 				return
@@ -62,33 +84,27 @@ func withFlags(keys iter.Seq2[KeyState, error], flags map[string]uint64) iter.Se
 	}
 }
 
-// readFlags returns the nonzero flags of the strong keys under t.Prefix, which a listing omits.
-func (t *Target) readFlags(ctx context.Context, revision uint64) (map[string]uint64, error) {
-	flags := make(map[string]uint64)
-	return flags, t.scanKeys(ctx, client.TxnGet{Key: t.Prefix, End: client.PrefixEnd(t.Prefix), Revision: revision}, func(e *client.StrongEntry) {
-		if e.Flags != 0 {
-			flags[e.Key] = e.Flags
-		}
-	})
-}
-
-// scanKeys calls visit at least once for each strong key in span, without its value.
-func (t *Target) scanKeys(ctx context.Context, span client.TxnGet, visit func(*client.StrongEntry)) error {
+// scanKeys yields the strong keys in span in byte order, without their values. The iteration ends
+// after the first error.
+func (t *Target) scanKeys(ctx context.Context, span client.TxnGet) iter.Seq2[client.StrongEntry, error] {
 	const pageSize = 200 // the longest keys must fit in a result of 4 MiB
-	span.Limit, span.KeysOnly = pageSize, true
-	for {
-		r, err := t.Strong.Txn(ctx, &client.Txn{Then: []client.TxnOp{{Get: &span}}})
-		if err != nil {
-			return err
+	return func(yield func(client.StrongEntry, error) bool) {
+		get, last := span, ""
+		get.Limit, get.KeysOnly = pageSize, true
+		for more := true; more; get.Key = last { // read the last key again: its successor may be too long for a range bound
+			r, err := t.Strong.Txn(ctx, &client.Txn{Then: []client.TxnOp{{Get: &get}}})
+			if err != nil {
+				yield(client.StrongEntry{}, err)
+				return
+			}
+			for _, e := range r.Results[0].Entries {
+				if e.Key != last && !yield(e, nil) {
+					return
+				}
+				last = e.Key
+			}
+			more = r.Results[0].More
 		}
-		page := r.Results[0]
-		for i := range page.Entries {
-			visit(&page.Entries[i])
-		}
-		if !page.More {
-			return nil
-		}
-		span.Key = page.Entries[len(page.Entries)-1].Key // read it again: its successor may be too long for a range bound
 	}
 }
 

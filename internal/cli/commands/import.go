@@ -76,7 +76,7 @@ func (a *app) printImportResult(r transfer.Result) error {
 	}
 	text := fmt.Sprintf("%s: %s %sput, %s deleted, %s equal", r.Name, display.Thousands(r.Put), would, display.Thousands(r.Deleted), display.Thousands(r.Equal))
 	if r.Left > 0 {
-		text += fmt.Sprintf(", %s left unchanged (ephemeral values, logs, bounded counters)", display.Thousands(r.Left))
+		text += fmt.Sprintf(", %s left unchanged (such as ephemeral values, logs, bounded counters or locks)", display.Thousands(r.Left))
 	}
 	_, err := fmt.Fprintln(a.stdout, text)
 	return err

@@ -16,18 +16,18 @@ import (
 
 func (a *app) rollbackCommand() *cobra.Command {
 	var (
-		o      transfer.RollbackOptions
-		to     momentFlag
-		prefix string
-		yes    bool
+		o           transfer.RollbackOptions
+		to          momentFlag
+		prefix      string
+		yes, nxKeys bool
 	)
 	cmd := &cobra.Command{
 		Use:   "rollback KS --to TIME [--prefix P] | rollback KS FILE",
 		Short: "Roll a keyspace back to an earlier time, or to an export",
 		Long: "Roll a keyspace back: put the keys that differ, and delete those that did not exist. The rollback consists of ordinary\n" +
 			"writes, so it replicates, reaches watches, and can be undone or repeated. It skips logs, bounded counters,\n" +
-			"expired values, locks, and values that are bound to a node or a lease session. To revert one mistake and keep the\n" +
-			"other writes, use 'meshkv undo'.\n\n" +
+			"expired values, locks, pushes of 'meshkv files', and values that are bound to a node or a lease session. To revert one\n" +
+			"mistake and keep the other writes, use 'meshkv undo'.\n\n" +
 			"With --to, the earlier state comes from the keyspace's history. The command shows what differs, and asks for\n" +
 			"confirmation on a terminal. It changes nothing if the history does not cover that time. In a strong keyspace,\n" +
 			"it skips the keys that have changed since the comparison, restores the others, and exits with code 4.\n\n" +
@@ -40,12 +40,14 @@ func (a *app) rollbackCommand() *cobra.Command {
 				return exactArgs("KS")(cmd, args)
 			case len(args) == 1 || cmd.Flags().Changed("prefix"):
 				return usererr.Usagef("pass --to with a time such as 10m, or an export as FILE; --prefix requires --to")
+			case nxKeys:
+				return usererr.Usagef("--nx-keys requires --to")
 			}
 			return exactArgs("KS", "FILE")(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if to.Moment != nil {
-				return a.rollbackTo(cmd.Context(), transfer.UndoOptions{Keyspace: args[0], Prefix: prefix, Since: *to.Moment, DryRun: o.DryRun}, yes)
+				return a.rollbackTo(cmd.Context(), transfer.UndoOptions{Keyspace: args[0], Prefix: prefix, Since: *to.Moment, Request: undo.Request{NXKeys: nxKeys}, DryRun: o.DryRun}, yes)
 			}
 			res, err := a.transferClient().Rollback(cmd.Context(), args[0], a.input(args[1]), o)
 			if err != nil {
@@ -56,9 +58,10 @@ func (a *app) rollbackCommand() *cobra.Command {
 	}
 	cmd.Flags().Var(&to, "to", "roll back to this time: "+momentUsage)
 	cmd.Flags().StringVar(&prefix, "prefix", "", "with --to, roll back only the keys with this prefix")
+	cmd.Flags().BoolVar(&nxKeys, "nx-keys", false, "with --to, "+nxKeysUsage)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only show what would be changed")
-	disableEnv(cmd, "to", "prefix")
+	disableEnv(cmd, "to", "prefix", "nx-keys")
 	return a.bulkClientFlags(cmd)
 }
 

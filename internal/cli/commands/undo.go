@@ -19,7 +19,9 @@ import (
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
-// maxDifferences is how many puts, deletes and expired keys a plan lists, unless it is a dry run.
+const nxKeysUsage = "also restore the missing keys that Redis's SET NX wrote with a TTL; if they are locks, their former owners get them back"
+
+// maxDifferences is how many routine keys of each kind a plan lists, unless it is a dry run.
 const maxDifferences = 10
 
 func (a *app) undoCommand() *cobra.Command {
@@ -35,8 +37,8 @@ func (a *app) undoCommand() *cobra.Command {
 			"burst of changes. The command shows its plan, and asks for confirmation on a terminal. It can be repeated, and prints\n" +
 			"how to undo it.\n\n" +
 			"It skips and lists the keys that have changed since, and never touches a lock. It also skips logs, bounded counters,\n" +
-			"expired values, and values that are bound to a node or a lease session. In an eventual keyspace, it replaces only\n" +
-			"the selected versions: a write that has not arrived yet survives as a concurrent value.\n\n" +
+			"pushes of 'meshkv files', expired values, and values that are bound to a node or a lease session. In an eventual\n" +
+			"keyspace, it replaces only the selected versions: a write that has not arrived yet survives as a concurrent value.\n\n" +
 			"If the history has a gap, or does not say who made a change, the command reverts what it can and exits with code 1.",
 		Example: "  meshkv undo config/app/ --since 10m --deletes --dry-run\n  meshkv undo config --since 14:05 --until 14:07 --client deploy\n" +
 			"  meshkv undo config/greeting --exact --since 1h",
@@ -63,9 +65,10 @@ func (a *app) undoCommand() *cobra.Command {
 	f.StringVar(&o.Request.Node, "node", "", "select only the changes that were made at this node")
 	f.BoolVar(&deletes, "deletes", false, "select only deletes, including those of set elements and map fields")
 	f.BoolVar(&o.Request.OneKey, "exact", false, "select only the key PREFIX, and no longer keys")
+	f.BoolVar(&o.Request.NXKeys, "nx-keys", false, nxKeysUsage)
 	f.BoolVar(&o.DryRun, "dry-run", false, "only show the plan")
 	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact")
+	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys")
 	return a.bulkClientFlags(cmd)
 }
 
@@ -179,8 +182,8 @@ func (a *app) printDifferences(keys []transfer.KeyPlan, all bool) error {
 		if i == 0 {
 			t.Row("ACTION", "KEY", "NOW", "THEN")
 		}
-		if d.Routine() && !all {
-			if listed[d.Action]++; listed[d.Action] > maxDifferences {
+		if kind := d.RoutineKind(); kind != "" && !all {
+			if listed[kind]++; listed[kind] > maxDifferences {
 				omitted++
 				continue
 			}

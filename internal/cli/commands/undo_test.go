@@ -238,7 +238,7 @@ func TestRollbackKeepsRedisLocks(t *testing.T) {
 		redis("SETNX lock:d first") // older clients set the TTL separately
 		good = pause()
 		redis("EXPIRE lock:d 600", "DEL lock:d")
-		s.expect("keyspace rollback ks --to "+good, codeOK, `skip +lock:d .*\(a lock`)
+		s.expect("keyspace rollback ks --to "+good, codeOK, `skip +lock:d .*may be a lock`)
 	})
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/model/managed"
 )
 
 // An Address names a published directory.
@@ -38,12 +39,12 @@ func ParseAddress(text string) (Address, error) {
 func (a Address) String() string { return a.Keyspace + "/" + a.Name }
 
 // root is the common prefix of the keys of all directories in a keyspace.
-const root = "~meshkv/files/"
+const root = managed.FilesPrefix
 
 // The keys of a directory. docs/design/files.md describes their values.
 func (a Address) prefix() string               { return root + a.Name + "/" }
 func (a Address) pushKey(id string) string     { return a.prefix() + "pushes/" + id }
-func (a Address) chunkKey(h plan.Hash) string  { return a.prefix() + "chunks/" + string(h) }
+func (a Address) chunkKey(h plan.Hash) string  { return a.prefix() + managed.FilesChunks + string(h) }
 func (a Address) hostsPrefix() string          { return a.prefix() + "hosts/" }
 func (a Address) reportKey(host string) string { return a.hostsPrefix() + host + "/report" }
 func (a Address) onlineKey(host string) string { return a.hostsPrefix() + host + "/online" }

@@ -55,7 +55,7 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	if err := f.merge(ctx, m); err != nil || m.DryRun {
 		return err
 	}
-	again := bulk.Merger{Target: m.Target, Exact: true, DryRun: true}
+	again := bulk.Merger{Target: m.Target, Exact: true, DryRun: true, Quiet: true}
 	if err := f.merge(ctx, &again); err != nil {
 		return err
 	}

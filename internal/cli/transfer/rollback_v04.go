@@ -49,7 +49,11 @@ func rollbackV04(ctx context.Context, c *bulk.Target, o UndoOptions, approve fun
 		key := cmp.Or(have.Key, want.Key)
 		d := KeyPlan{Action: string(undo.Put), Key: display.Printable(key), Current: describe(have), Then: describe(want)}
 		step := program.Step{Op: program.OpDelete, Key: key}
-		switch d.reason = obstacleV04(have, want, expired[key], fences.Protect(key)); {
+		d.reason = obstacleV04(have, want, expired[key], fences.Protect(key))
+		if d.reason == "" && len(changes) > 0 {
+			d.reason = c.Obstacle(have, want)
+		}
+		switch {
 		case len(changes) == 0 && (d.reason == "" || d.reason == undo.Fenced):
 			return false
 		case d.reason != "":

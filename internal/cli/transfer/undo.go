@@ -106,6 +106,8 @@ func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (
 	page, err := reply.Document[client.Past](u.Conn.Call(ctx, &client.Call{Op: op, Keyspace: u.Name(), Key: u.Prefix, Past: o}))
 	if reply.IsUnknownOperation(err) {
 		err = errV04
+	} else if u.request.NXKeys && !u.request.Pinned && errors.Is(err, client.ErrBadRequest) {
+		err = fmt.Errorf("%w (--nx-keys needs version 0.6 at the target node and the servers)", err)
 	}
 	return page, err
 }

@@ -86,8 +86,17 @@ type KeyPlan struct {
 	reason undo.Reason
 }
 
-// Routine reports whether a long list may omit d: the key is written, or has only expired.
-func (d KeyPlan) Routine() bool { return d.reason == "" || d.reason == undo.Expired }
+// RoutineKind returns "" if even a long list must include d. Otherwise the list needs only a few
+// keys with the same result: those that are written, have expired, or belong to a push.
+func (d KeyPlan) RoutineKind() string {
+	switch d.reason {
+	case "":
+		return d.Action
+	case undo.Expired, undo.Pushed:
+		return string(d.reason)
+	}
+	return ""
+}
 
 // add takes one page of a plan or of its execution.
 func (p *Plan) add(page client.Past) {

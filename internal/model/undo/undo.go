@@ -20,6 +20,8 @@ type Request struct {
 	Client string `json:"client,omitempty"`  // select only the changes of this client
 	Node   string `json:"node,omitempty"`    // select only the changes that were made at this node
 	Only   Action `json:"only,omitempty"`    // select only the changes that put, or that delete
+	// NXKeys also restores the missing keys that Redis's SET NX has written with a TTL.
+	NXKeys bool `json:"nx_keys,omitempty"`
 
 	// Pinned is true in the request that a [Result] returns. That request selects no change that
 	// is newer than the first page, and must be used for all later pages and for the writes.
@@ -70,6 +72,8 @@ const (
 	Bounded   Reason = "a bounded counter"
 	Overflow  Reason = "the counter overflows"
 	Fenced    Reason = "its Consul prefix is or was in an eventual keyspace"
+	Pushed    Reason = "a record of 'meshkv files'; if a push is bad, use 'meshkv files rollback'"
+	MissingNX Reason = "written by SET NX with a TTL, so it may be a lock; --nx-keys restores it"
 )
 
 // A Result is one page of a plan, or of its execution.

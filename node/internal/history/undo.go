@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -151,7 +152,8 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 
 // planKey also reports whether the key has a selected change.
 func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
-	k.key = t.Key
+	repair := managed.Repair{Source: managed.History, NXKeys: u.request.NXKeys}
+	k.key, k.strong.repair = t.Key, repair
 	convert := func(cells []*crdt.Cell) []*crdt.Cell { return cells }
 	if u.space != nil {
 		convert = k.strong.convert
@@ -184,10 +186,17 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 	if len(live) > 0 {
 		k.strong.mod = live[0].Dot.Seq
 	}
-	if k.Action != "" && u.space != nil {
-		if reason := k.strongObstacle(u.request.Fences); reason != "" {
-			k.Action, k.Skipped = "", reason
-		}
+	var obstacle undo.Reason
+	switch unexpired := k.Want.Deadline > u.Now.UnixMilli(); {
+	case k.Action != "" && u.space != nil:
+		obstacle = k.strongObstacle(u.request.Fences)
+	case k.Action != "":
+		obstacle = managed.ClassifyEventual(k.key).Obstacle(repair, managed.ActionOf(k.Exists, k.Action == undo.Put))
+	case k.Skipped == undo.Bound && !k.Exists && unexpired: // the table may have more specific advice
+		obstacle = k.strong.kindOf(k.Want).Obstacle(repair, managed.Create)
+	}
+	if obstacle != "" {
+		k.Action, k.Skipped = "", obstacle
 	}
 	return k, selected
 }

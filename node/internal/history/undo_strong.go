@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -9,34 +10,29 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
-// consulSemaphore is the value of Flags with which Consul's clients mark the keys of a semaphore.
-// The key that lists the holders has no lease session.
-const consulSemaphore = 0xe0f69a2baa414de0
-
-// isLock reports whether e is bound to a lease session, or is part of a lock without one. The
-// Redis endpoint sets LockIndex for SETNX and for SET with NX.
-func isLock(e *machine.Entry) bool {
-	return e.Lease != 0 || e.LockIndex != 0 && e.Expires != 0 || e.Flags == consulSemaphore
-}
-
 // A strongKey holds what the planner does not know about a key of a strong keyspace.
 type strongKey struct {
 	mod       uint64 // the revision of the live entry, or 0
 	lockIndex uint64 // the highest that the key has had; a lower one would be given to a second holder
+	repair    managed.Repair
 
-	lockValues map[uint64]bool // the hashes of the values that the key has had as a lock with a TTL
+	// kinds holds the kind that each value has had while it had a TTL, by the value's hash, unless that
+	// was managed.Plain. A lock has the same value before its TTL is set, and after a renewal with SET,
+	// which clears the LockIndex.
+	kinds map[uint64]managed.Kind
 }
 
 // convert returns entries as the planner needs them. Their path holds only Consul's flags, so that
-// equal values have equal contents, and locks are ephemeral.
+// equal values have equal contents. Entries that the repair may not even create are ephemeral, so
+// that the planner ignores their changes.
 func (s *strongKey) convert(cells []*crdt.Cell) []*crdt.Cell {
 	converted := slices.Clone(cells)
 	for i, c := range cells {
@@ -46,18 +42,28 @@ func (s *strongKey) convert(cells []*crdt.Cell) []*crdt.Cell {
 		e, plain := entryOf(c), *c
 		// The revision orders the entries, whatever the clocks were.
 		plain.Path, plain.HLC = strconv.FormatUint(e.Flags, 10), 0
-		if s.lockIndex = max(s.lockIndex, e.LockIndex); isLock(e) {
+		s.lockIndex = max(s.lockIndex, e.LockIndex)
+		kind := managed.Classify(managed.Entry{Key: c.Key, Bound: e.Lease != 0, HasTTL: e.Expires != 0, Flags: e.Flags, LockIndex: e.LockIndex})
+		if kind != managed.Fence && kind.Obstacle(s.repair, managed.Create) != "" { // strongObstacle reports a fence
 			plain.Flags = crdt.FlagEphemeral
 		}
-		if isLock(e) && e.Expires != 0 {
-			if s.lockValues == nil {
-				s.lockValues = make(map[uint64]bool)
+		if kind != managed.Plain && e.Expires != 0 {
+			if s.kinds == nil {
+				s.kinds = make(map[uint64]managed.Kind)
 			}
-			s.lockValues[xxhash.Sum64(e.Value)] = true
+			s.kinds[xxhash.Sum64(e.Value)] = kind
 		}
 		converted[i] = &plain
 	}
 	return converted
+}
+
+// kindOf returns the kind of a value that convert has seen.
+func (s *strongKey) kindOf(v revert.Value) managed.Kind {
+	if len(v.Parts) == 0 {
+		return managed.Plain
+	}
+	return s.kinds[xxhash.Sum64(v.Parts[0].Value)]
 }
 
 // writeStrong returns for each key whether it was still as planned. Each step has its own
@@ -74,7 +80,8 @@ func (u *undoer) writeStrong(ctx context.Context, keys []*plannedKey) (applied [
 		s.Flags, _ = strconv.ParseUint(want.Path, 10, 64) // see convert
 		if k.Want.Deadline != 0 {
 			s.Expiry = program.Expiry{Kind: program.At, Millis: k.Want.Deadline}
-		} else {
+		}
+		if k.Want.Deadline == 0 || k.strong.kindOf(k.Want) == managed.SetNX {
 			s.LockIndex = k.strong.lockIndex
 		}
 	}
@@ -116,15 +123,9 @@ func (u *undoer) fences(ctx context.Context) (prefixes [][]byte, err error) {
 // if there is no reason. fences comes from the client, so a fence itself is recognized without it.
 func (k *plannedKey) strongObstacle(fences [][]byte) undo.Reason {
 	_, isFence := program.FencedPrefix(k.key, k.strong.lockIndex)
-	// A lock has the same value before its TTL is set, and after a renewal with SET, which clears the LockIndex.
-	wasLock := func(v revert.Value) bool {
-		return len(v.Parts) > 0 && k.strong.lockValues[xxhash.Sum64(v.Parts[0].Value)]
-	}
-	switch {
-	case isFence, slices.ContainsFunc(fences, func(prefix []byte) bool { return strings.HasPrefix(k.key, string(prefix)) }):
+	if isFence || slices.ContainsFunc(fences, func(prefix []byte) bool { return strings.HasPrefix(k.key, string(prefix)) }) {
 		return undo.Fenced
-	case wasLock(k.Have), wasLock(k.Want):
-		return undo.Bound
 	}
-	return ""
+	action := managed.ActionOf(k.Exists, k.Action == undo.Put)
+	return cmp.Or(k.strong.kindOf(k.Have).Obstacle(k.strong.repair, action), k.strong.kindOf(k.Want).Obstacle(k.strong.repair, action))
 }
