@@ -19,6 +19,8 @@ type report struct {
 	Server placement.Server `json:"server"`
 	// Stopping is set while the node is shutting down.
 	Stopping bool `json:"stopping,omitempty"`
+	// DiskFull is the result of Config.DiskFull.
+	DiskFull bool `json:"disk_full,omitempty"`
 	// Groups is keyed by group ID.
 	Groups map[string]groupReport `json:"groups"`
 	// Registered lists the servers in this server's replica of the placement table, as
@@ -61,7 +63,7 @@ const startupTime = 5 * time.Second
 func (h *Host) report() (report, error) {
 	r := report{Server: h.identity.server(h.cfg.Zone), Groups: make(map[string]groupReport)}
 	r.Stopping = h.cfg.Stopping != nil && h.cfg.Stopping()
-	diskFull := h.cfg.DiskFull != nil && h.cfg.DiskFull()
+	r.DiskFull = h.cfg.DiskFull != nil && h.cfg.DiskFull()
 	for _, run := range h.allRunning() {
 		st, err := run.raft().Status()
 		if err != nil || st.State == "Shutdown" {
@@ -73,7 +75,7 @@ func (h *Host) report() (report, error) {
 			Members: o.Members, Index: o.Index, Stalled: run.raft().Stalled(), Starting: run.raft().Uptime() < startupTime,
 		}
 		// An append can also fail although the disk has free space, as with a disk quota.
-		if diskFull || run.raft().CannotStore() && !g.Stalled {
+		if r.DiskFull || run.raft().CannotStore() && !g.Stalled {
 			g.DiskFull, g.Stalled = true, true
 		}
 		voters := slices.DeleteFunc(slices.Clone(o.Members), func(m placement.Member) bool { return !m.Voter })

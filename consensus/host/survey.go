@@ -210,7 +210,7 @@ func (s *survey) servers() []health.Server {
 			continue
 		}
 		server := servers[name]
-		server.Name, server.Up = name, !r.Stopping
+		server.Name, server.Up, server.DiskFull = name, !r.Stopping, r.DiskFull
 		if !r.legacy {
 			server.Zone = r.Server.Zone
 		}

@@ -35,7 +35,7 @@ func (f *Facts) CheckDeparture(server string) error {
 		g := &f.Groups[i]
 		stays := func(r Replica) bool { return r.Server != server && !f.Server(r.Server).Draining }
 		stores := func(r Replica) bool { return r.State.Answers() && !r.DiskFull }
-		learns := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return !r.Voter && stays(r) && !r.State.Missing() })
+		learns := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return !r.Voter && stays(r) && !r.State.Missing() && !r.DiskFull })
 		switch {
 		// Skip groups without a replica on this server. The exception is the system group,
 		// which stores the placement table: it coordinates every replica
@@ -43,7 +43,7 @@ func (f *Facts) CheckDeparture(server string) error {
 		case !g.Holds(server) && g.Name != SystemGroup:
 		case g.Leader == "" || g.QuorumLost():
 			leaderless = append(leaderless, g)
-		case !g.Holds(server), learns, slices.ContainsFunc(f.spares(g), func(s Server) bool { return s.Registered }):
+		case !g.Holds(server), learns, slices.ContainsFunc(f.spares(g), func(s Server) bool { return s.Registered && !s.DiskFull }):
 		case g.countVoters(stays) == 0:
 			last = append(last, g)
 		case 2*g.countVoters(func(r Replica) bool { return stays(r) && r.State.Answers() }) <= g.countVoters(stays):

@@ -31,6 +31,8 @@ type Server struct {
 	Up bool
 	// Registered reports that the placement table lists the server with its current disk.
 	Registered bool
+	// DiskFull reports that the server's disk is full or nearly so.
+	DiskFull bool
 	// Draining reports that the server was decommissioned and takes no replicas.
 	Draining bool
 	// Left reports that the server has left the cluster, or was forced to.

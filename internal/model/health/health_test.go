@@ -119,6 +119,9 @@ func scene(servers string) (f Facts) {
 		word, state, _ := strings.Cut(word, ":")
 		name, zone, _ := strings.Cut(word, "@")
 		f.Servers = append(f.Servers, Server{Name: name, Zone: zone, Up: state != string(Unreachable) && state != "down", Registered: true, Draining: state == "draining"})
+		if state == "full-spare" {
+			f.Servers[len(f.Servers)-1].DiskFull, state = true, "spare"
+		}
 		if state == "" || state == "draining" {
 			state = string(Healthy)
 		}
@@ -247,6 +250,7 @@ func TestCheckDeparture(t *testing.T) {
 		{"a b c d:down", ErrNeeded, ""},
 		{"a b c:full", ErrNeeded, ""},
 		{"a b c:full d:spare", nil, ""},
+		{"a b c:full d:full-spare", ErrNeeded, ""},
 		{"b c a:full", nil, ""},
 		{"b c:full a:unreachable", nil, ""},
 		{"a", ErrNeeded, "the only copy"},
