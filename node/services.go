@@ -68,9 +68,12 @@ func (n *Node) openServices() (err error) {
 		Level:       n.upgraded.Level,
 		CheckMemory: n.capacity.Memory.Check,
 		CheckDisk:   n.capacity.Disk.Check,
-		AwaitDisk:   func(ctx context.Context) error { return n.writer.WaitIfRoom(ctx, n.writer.Bound(0)) },
-		Dial:        dial,
-		Logger:      n.log,
+		MarkDisk: func() func(context.Context) error {
+			ticket := n.writer.Bound(0)
+			return func(ctx context.Context) error { return n.writer.WaitIfRoom(ctx, ticket) }
+		},
+		Dial:   dial,
+		Logger: n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)

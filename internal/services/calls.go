@@ -112,8 +112,8 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 // Hold registers s until release is called. The caller must call release at most once.
 //
 // Like a service file, a hold is accepted at the memory limit. Its process is already running, and
-// after a restart the node cannot tell a returning hold from a new one. The limit on connections
-// bounds the number of holds.
+// after a restart the node cannot tell a returning hold from a new one. maxServices bounds
+// the number of holds.
 func (c *Catalog) Hold(s client.Service) (release func(), err error) {
 	if s.ID == "" { // several processes of one service often share a node
 		s.ID = s.Name

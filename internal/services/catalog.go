@@ -63,7 +63,7 @@ type Cluster interface {
 	Forgotten(node string) bool
 }
 
-// Config holds the dependencies of a Catalog. All fields but Meta and Dir are required. AwaitDisk is
+// Config holds the dependencies of a Catalog. All fields but Meta and Dir are required. MarkDisk is
 // used only with Dir.
 type Config struct {
 	Self    Member
@@ -75,9 +75,9 @@ type Config struct {
 	// CheckMemory returns an error while the node has no memory for clients' registrations, and
 	// CheckDisk while it has no space to store one.
 	CheckMemory, CheckDisk func() error
-	// AwaitDisk waits until the node's earlier writes to its replicas are on disk. It fails if
-	// the disk is full, or when ctx is done.
-	AwaitDisk func(ctx context.Context) error
+	// MarkDisk returns a function that waits until the node's writes to its replicas from before
+	// the call of MarkDisk are on disk. That function fails if the disk is full, or when ctx is done.
+	MarkDisk func() (await func(ctx context.Context) error)
 	// Dial opens the TCP connections of health checks.
 	Dial   func(ctx context.Context, addr string) (net.Conn, error)
 	Logger *slog.Logger

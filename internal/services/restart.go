@@ -221,11 +221,14 @@ func (c *Catalog) prepareNextRun(ctx context.Context) {
 // heartbeat. It has a goroutine of its own, so that no other file's fsync can delay that.
 func (c *Catalog) saveHeartbeats(ctx context.Context) {
 	r, revoked, failing := c.registry, c.registry.revoked, false
+	var awaitDisk func(context.Context) error // nil if the disk has every change of health
 	for {
 		last := ctx.Err() != nil
 		var err error
 		var next <-chan time.Time
-		switch diskErr := c.confirmRecords(); {
+		var diskErr error
+		awaitDisk, diskErr = c.confirmRecords(awaitDisk)
+		switch {
 		case diskErr != nil:
 			if !revoked {
 				r.log.Warn("the latest health of this node's services is not on disk; if the node restarts now, its checks are critical until their next result", "err", diskErr)
@@ -254,23 +257,26 @@ func (c *Catalog) saveHeartbeats(ctx context.Context) {
 	}
 }
 
-// confirmRecords returns an error unless the disk has every change of health that the node has published.
-func (c *Catalog) confirmRecords() error {
+// confirmRecords returns an error unless the disk has every change of health that the node has
+// published. It then also returns the wait that has failed, which the next call must get as
+// earlier. A new wait would never succeed on a disk that takes longer than confirmTimeout.
+func (c *Catalog) confirmRecords(earlier func(context.Context) error) (pending func(context.Context) error, err error) {
 	r := c.registry
 	r.mu.Lock()
-	unconfirmed := r.unconfirmed
+	changed := r.unconfirmed
 	r.unconfirmed = false
 	r.mu.Unlock()
-	if !unconfirmed {
-		return nil
+	pending = earlier
+	if changed {
+		pending = c.cfg.MarkDisk()
+	}
+	if pending == nil {
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), confirmTimeout) // also during a shutdown
 	defer cancel()
-	err := c.cfg.AwaitDisk(ctx)
-	if err != nil {
-		r.mu.Lock()
-		r.unconfirmed = true
-		r.mu.Unlock()
+	if err := pending(ctx); err != nil {
+		return pending, err
 	}
-	return err
+	return nil, nil
 }

@@ -215,10 +215,10 @@ func (s store) revokeHeartbeat() error {
 	path := filepath.Join(s.dir, heartbeatFile)
 	err := durable.OverwriteText(path, time.Time{}.AppendFormat(nil, heartbeatLayout))
 	if oserr.DiskFull(err) { // a copy-on-write file system needs space even for that
-		err = os.Remove(path)
+		err = os.Truncate(path, 0) // an empty file reads as the zero time too
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // a missing heartbeat vouches for nothing either
+		return nil // a missing heartbeat vouches for no result either
 	}
 	return err
 }

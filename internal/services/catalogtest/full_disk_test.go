@@ -122,6 +122,38 @@ func TestResultWithoutHeartbeatIsNotTrusted(t *testing.T) {
 	})
 }
 
+// A disk that is merely slow gets every result in the end.
+func TestResultSurvivesRestartOnSlowDisk(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		register(t, m, client.Service{Name: "web", Checks: []client.HealthCheck{{ID: "up", TTL: time.Hour}}})
+		nodetest.Settle(settled)
+		m.Disk.SetDelay(1100 * time.Millisecond)
+		must(t, m.Node.Services().UpdateCheck(t.Context(), "up", client.CheckPassing, ""))
+		nodetest.Settle(time.Minute)
+		m.Stop()
+		m.Disk.SetDelay(0)
+		m.Start()
+		wantFirstAnswer(t, m, "web", "a1/web=passing")
+	})
+}
+
+// A full copy-on-write disk can only empty the heartbeat.
+func TestEmptyHeartbeatIsRevoked(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		register(t, m, client.Service{Name: "web"})
+		fill(m)
+		must(t, m.Node.Services().Deregister(t.Context(), "web"))
+		m.Crash()
+		must(t, os.Truncate(filepath.Join(m.Disk.Dir, "services", "heartbeat"), 0))
+		m.Start()
+		wantFirstAnswer(t, m, "web", "")
+	})
+}
+
 func TestMaintenanceOnFullDisk(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {

@@ -29,7 +29,8 @@ type Disk struct {
 	mu         sync.Mutex // protects the fields below
 	hung       bool
 	err        error
-	free, size int64 // zeros unless the free space is simulated
+	delay      time.Duration // of each fsync
+	free, size int64         // zeros unless the free space is simulated
 	changed    *sync.Cond
 	unmounts   []func()
 }
@@ -105,8 +106,20 @@ func (d *Disk) setFault(hung bool, err error) {
 	d.changed.Broadcast()
 }
 
+// SetDelay makes each fsync take the given time.
+func (d *Disk) SetDelay(delay time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.delay = delay
+}
+
 func (d *Disk) fsync() error {
 	d.mu.Lock()
+	if delay := d.delay; delay > 0 {
+		d.mu.Unlock()
+		time.Sleep(delay)
+		d.mu.Lock()
+	}
 	defer d.mu.Unlock()
 	for d.hung {
 		d.changed.Wait()
