@@ -61,7 +61,7 @@ func (q *keyQuery) run() (entries []client.StrongEntry, index uint64, err error)
 	res, err := q.read()
 	changed := err == nil && q.changedSinceIndex(res)
 	if err == nil && !changed {
-		res, changed, err = q.awaitChange(res.revision, len(res.entries))
+		res, changed, err = q.awaitChange(res.revision, len(res.entries), q.isExistingKey(res))
 	}
 	switch {
 	case q.isExistingKey(res):
@@ -74,14 +74,11 @@ func (q *keyQuery) run() (entries []client.StrongEntry, index uint64, err error)
 
 func (q *keyQuery) isExistingKey(res keyResult) bool { return !q.prefix && len(res.entries) == 1 }
 
-// changedSinceIndex reports whether res may differ from the result that the client
-// received with its index. An index from the future is not waited for, because it may
-// come from another cluster.
+// changedSinceIndex reports whether res shows a change since the client's index. It cannot
+// detect deletions. An index from the future counts as a change, because it may come from
+// another cluster.
 func (q *keyQuery) changedSinceIndex(res keyResult) bool {
-	if q.index == 0 || q.index > res.revision || res.writtenAfter(q.index) {
-		return true
-	}
-	return !q.isExistingKey(res) && q.mayHaveLostKeys(res.revision)
+	return q.index == 0 || q.index > res.revision || res.writtenAfter(q.index)
 }
 
 // mayHaveLostKeys searches the history between the client's index and the given revision
@@ -108,11 +105,16 @@ func (q *keyQuery) mayHaveLostKeys(revision uint64) bool {
 }
 
 // awaitChange blocks until the keys differ from the count keys that the query had at the given
-// revision, or until the query's wait has passed. It returns the latest result. It retains no result
-// while it blocks, because the values may be this query's own copies.
-func (q *keyQuery) awaitChange(revision uint64, count int) (keyResult, bool, error) {
-	deadline := time.Now().Add(q.wait)
+// revision, or until the query's wait has passed. Unless the query is for one existing key, a deletion
+// between the client's index and that revision also counts. It returns the latest result. It retains
+// neither a result nor a turn while it blocks, because the values may be this query's own copies.
+func (q *keyQuery) awaitChange(revision uint64, count int, existingKey bool) (keyResult, bool, error) {
 	q.scan.End()
+	if !existingKey && q.mayHaveLostKeys(revision) {
+		res, err := q.read()
+		return res, true, err
+	}
+	deadline := time.Now().Add(q.wait)
 	for seen := revision; ; {
 		until := deadline
 		if q.consistent && time.Until(deadline) > confirmInterval {

@@ -116,6 +116,30 @@ func TestBlockedQueryRetainsNoValues(t *testing.T) {
 	})
 }
 
+func TestQueryHasNoTurnWhileSearchingHistory(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		server, _ := startForwarder(t, c)
+		index := server.do("GET kv/dir/?keys").index()
+		server.expect("PUT kv/unrelated 1", "200 true") // the query must search this revision for deletions
+		done := make(chan response, 1)
+		go func() { done <- server.do("GET kv/dir/?recurse&stale&index=" + index) }()
+		for range 20 {
+			nodetest.Settle(2 * time.Millisecond)
+			if n := unreadtest.TurnsInUse(server.Node.API().UnreadReplies()); n != 0 {
+				t.Errorf("%d turns are in use, want none", n)
+				break
+			}
+		}
+		server.expect("DELETE kv/dir/0", "200 true")
+		server.woken(done, time.Second, `200 ..."dir/1"...`)
+
+		r := server.do("GET kv/dir/?recurse&index=" + index) // only the history shows the deletion
+		if r.status != 200 || r.took > time.Second || r.index() == index || len(r.body) < (largeValues-1)*largeValueSize {
+			t.Errorf("got status %d, index %s and %d bytes after %s, want the remaining keys at once", r.status, r.index(), len(r.body), r.took)
+		}
+	})
+}
+
 func TestPrettyEntriesAreIndentedLikeOtherReplies(t *testing.T) {
 	list := entryList{{Key: "a", Value: []byte("1")}, {Key: "<b>"}}
 	var want bytes.Buffer

@@ -144,6 +144,7 @@ func (g *gateway) encode(out any) ([]byte, error) {
 	if !ok {
 		return marshalOptions.Marshal(messageOf(out))
 	}
+	reply.keepTurn()
 	defer reply.endScan()
 	size := reply.size() * 3 / 2 // for base64 and the names of the fields
 	defer g.s.opts.API.UnreadReplies().BeginEncoding(size)()

@@ -30,7 +30,8 @@ func (s *kvService) serveRange(ctx context.Context, r *pb.RangeRequest) (_ *rang
 		return nil, err
 	}
 	if out.scan.HasTurn() {
-		context.AfterFunc(ctx, out.endScan) // gRPC does not promise to encode the response of a failed stream
+		// gRPC does not promise to encode the response of a failed stream.
+		out.stopEndOnCancel = context.AfterFunc(ctx, out.endScan)
 	}
 	return out, nil
 }

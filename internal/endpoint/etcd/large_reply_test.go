@@ -1,6 +1,7 @@
 package etcd_test
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -71,6 +72,20 @@ func TestLargeReadKeepsItsTurnUntilEncoded(t *testing.T) {
 			if size := <-done; size < len(keys)*valueSize || unreadtest.TurnsInUse(budget) != 0 {
 				t.Errorf("%s: got %d bytes, want all values and no turn in use", name, size)
 			}
+		}
+
+		endOther := budget.BeginEncoding(unread.DefaultLimit)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := pb.NewKVClient(conn.ClientConn).Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")})
+		nodetest.Settle(time.Second)
+		if got := unreadtest.TurnsInUse(budget); err == nil || got != 1 {
+			t.Errorf("canceled range: got error %v and %d turns in use before encoding, want a timeout and 1", err, got)
+		}
+		endOther()
+		nodetest.Settle(time.Second)
+		if got := unreadtest.TurnsInUse(budget); got != 0 {
+			t.Errorf("canceled range: %d turns are in use after encoding, want none", got)
 		}
 	})
 }

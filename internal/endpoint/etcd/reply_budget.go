@@ -62,6 +62,7 @@ func (c budgetCodec) encode(out outgoing) (mem.BufferSlice, error) {
 	if !ok {
 		return c.CodecV2.Marshal(out.message)
 	}
+	reply.keepTurn()
 	defer reply.endScan()
 	size := reply.size()
 	if size < unread.MinEncodingSize {
@@ -79,6 +80,16 @@ type rangeReply struct {
 	response *pb.RangeResponse
 	scan     unread.Scan
 	ended    sync.Once
+
+	stopEndOnCancel func() bool // nil if the scan has no turn
+}
+
+// keepTurn stops a cancellation of the call from ending the scan. The encoder calls it first, because
+// a canceled response occupies memory for as long as it waits to be encoded.
+func (r *rangeReply) keepTurn() {
+	if r.stopEndOnCancel != nil {
+		r.stopEndOnCancel()
+	}
 }
 
 // endScan must be called once the response has been encoded. It is safe for concurrent use.

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -89,10 +90,18 @@ func (c *conn) entryOf(key string) (e client.Entry, found bool, err error) {
 // elements calls f for each element of key, which must have type t. A missing key has
 // no elements.
 func (c *conn) elements(key string, t client.Type, o client.ElementsOptions, f func(e *client.Element) error) error {
+	return readElements(c, nil, key, t, o, f)
+}
+
+// readElements is like [conn.elements], for an f that adds to l. It calls l.awaitTurn before each page.
+func readElements(c *conn, l *collection, key string, t client.Type, o client.ElementsOptions, f func(e *client.Element) error) error {
 	if c.api.IsStrong(c.keyspace) {
 		return c.needsEventual("a " + redisType(t))
 	}
 	for o.Type = t; ; {
+		if err := l.awaitTurn(c); err != nil {
+			return err
+		}
 		r, err := c.call(&client.Call{Op: client.OpElements, Key: key, Elements: &o})
 		if errors.Is(err, client.ErrNotFound) {
 			return nil
@@ -140,7 +149,7 @@ type collection struct {
 	names  []string
 	values [][]byte
 	bytes  int
-	scan   unread.Scan // must be ended if receive or throttle was called
+	scan   unread.Scan // must be ended if awaitTurn was called
 }
 
 // add appends an item, and fails if the collection then exceeds maxCollected.
@@ -153,30 +162,37 @@ func (l *collection) add(name string, value []byte) error {
 }
 
 func (l *collection) append(name string, value []byte) {
-	l.bytes += 32 + len(name) + len(value)
+	size := 32 + len(name) + len(value)
+	l.bytes += size
+	l.scan.Add(size)
 	l.names, l.values = append(l.names, name), append(l.values, value)
 }
 
-// receive is like add, for an item that c has just read from its keyspace.
-func (l *collection) receive(c *conn, name string, value []byte) error {
-	if err := l.add(name, value); err != nil {
-		return err
-	}
-	return l.throttle(c, len(name)+len(value))
-}
+// turnDivisor is the memory limit divided by the size at which a collection needs a turn. Commands
+// such as MGET keep their turn for one round trip per key, so smaller collections must not queue.
+const turnDivisor = 64
 
-// throttle counts size bytes that c has read for l, and waits until c may read more. A local replica
-// shares its values with l, so its readers never wait for reads that depend on other nodes.
-func (l *collection) throttle(c *conn, size int) error {
-	l.scan.Add(size)
-	if !l.scan.NeedsTurn() {
+var errNoTurn = fmt.Errorf("%w: timed out waiting for other large reads; retry the command, or read less at once", client.ErrOverloaded)
+
+// awaitTurn waits until c may read more items for l, for as long as a call may take. It returns
+// at once if l is nil.
+func (l *collection) awaitTurn(c *conn) error {
+	if l == nil || !l.scan.NeedsTurn() || c.held != 0 { // waiting within EXEC would block the writers of its keys
 		return nil
 	}
-	if c.hasSyncedReplica() {
-		l.scan.End() // check again after as many bytes
+	budget := c.server.api.UnreadReplies()
+	if int64(l.bytes) < budget.MaxMemory()/turnDivisor {
 		return nil
 	}
-	return c.server.api.UnreadReplies().AwaitTurn(c.calls, &l.scan)
+	if c.hasSyncedReplica() { // a local replica shares its values with l
+		l.scan.End() // check again after unread.MinEncodingSize more bytes
+		return nil
+	}
+	err := budget.AwaitTurn(c.context(), &l.scan)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return errNoTurn
+	}
+	return err
 }
 
 // beginReply waits until the node has the memory to encode a reply with the items of l, and makes
@@ -189,11 +205,11 @@ func (l *collection) beginReply(c *conn) (end func()) {
 
 // collect adds all elements of a set, or all top-level values of a map, to l.
 func (l *collection) collect(c *conn, key string, t client.Type) error {
-	return c.elements(key, t, client.ElementsOptions{}, func(e *client.Element) error {
+	return readElements(c, l, key, t, client.ElementsOptions{}, func(e *client.Element) error {
 		if len(e.Path) > 1 {
 			return nil
 		}
-		return l.receive(c, e.Path[0], e.Value)
+		return l.add(e.Path[0], e.Value)
 	})
 }
 

@@ -60,7 +60,7 @@ func flushdb(c *conn, args [][]byte) {
 // flushEventual deletes all keys of the selected keyspace.
 func (c *conn) flushEventual() error {
 	b := updateBatcher{conn: c}
-	err := c.keysUnder("", func(e *client.Entry) error {
+	err := c.keysUnder(nil, "", func(e *client.Entry) error {
 		if e.Type != client.TypeRegister && e.Type != client.TypeCounter { // a collection may be too large to delete within an update
 			_, err := c.remove(e.Key)
 			return err

@@ -81,11 +81,11 @@ func hgetall(c *conn, args [][]byte) {
 func hkeys(c *conn, args [][]byte) {
 	var l collection
 	defer l.scan.End()
-	err := c.elements(string(args[1]), client.TypeMap, client.ElementsOptions{}, func(e *client.Element) error {
+	err := readElements(c, &l, string(args[1]), client.TypeMap, client.ElementsOptions{}, func(e *client.Element) error {
 		if len(e.Path) > 1 {
 			return nil
 		}
-		return l.receive(c, e.Path[0], nil)
+		return l.add(e.Path[0], nil)
 	})
 	if err != nil {
 		c.replyErr(err)

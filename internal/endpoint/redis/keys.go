@@ -30,8 +30,12 @@ func dbsize(c *conn, _ [][]byte) {
 }
 
 // keysUnder calls f for each key that starts with prefix. The entries have no values.
-func (c *conn) keysUnder(prefix string, f func(e *client.Entry) error) error {
+// If f adds to a collection, l is that collection, and otherwise nil.
+func (c *conn) keysUnder(l *collection, prefix string, f func(e *client.Entry) error) error {
 	for o := (client.ListOptions{KeysOnly: true}); ; {
+		if err := l.awaitTurn(c); err != nil {
+			return err
+		}
 		r, err := c.call(&client.Call{Op: client.OpList, Key: prefix, List: &o})
 		if err != nil {
 			return err

@@ -49,13 +49,16 @@ func TestLargeReplyWaitsToBeEncoded(t *testing.T) {
 	})
 }
 
+// lowMemoryLimit makes a collection of unread.MinEncodingSize bytes need a turn.
+const lowMemoryLimit = 64 * unread.MinEncodingSize
+
 func TestLargeForwardedReadsTakeTurns(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		holder, ctx := c.Start(node.Config{Name: "holder", MaxMemory: 16 << 30}), t.Context()
+		holder, ctx := c.Start(node.Config{Name: "holder"}), t.Context()
 		local := dial(t, serve(t, holder, redis.Options{}))
 		const itemSize = 250
 		items, writes := "", local.Pipeline()
-		for i := range unread.MinEncodingSize/itemSize + 10 {
+		for i := range 2 * unread.MinEncodingSize / itemSize { // several pages
 			item := fmt.Sprintf("%0*d", itemSize, i)
 			writes.Set(ctx, item, item, 0)
 			writes.HSet(ctx, "hash", item, item)
@@ -65,9 +68,11 @@ func TestLargeForwardedReadsTakeTurns(t *testing.T) {
 		if _, err := writes.Exec(ctx); err != nil {
 			t.Fatal(err)
 		}
-		forwarder := c.Start(node.Config{Name: "forwarder", Join: []string{holder.JoinAddr(false)}, Keyspaces: []string{"other"}, MaxMemory: 16 << 30})
+		forwarder := c.Start(node.Config{Name: "forwarder", Join: []string{holder.JoinAddr(false)}, Keyspaces: []string{"other"}})
 		remote, budget := dial(t, serve(t, forwarder, redis.Options{})), forwarder.Node.API().UnreadReplies()
 		nodetest.Settle(5 * time.Second)
+		holder.Node.SetMaxMemory(lowMemoryLimit)
+		forwarder.Node.SetMaxMemory(lowMemoryLimit)
 
 		_, releaseLocal := unreadtest.TakeTurns(holder.Node.API().UnreadReplies()) // reads of a local replica need none
 		defer releaseLocal()
@@ -93,6 +98,48 @@ func TestLargeForwardedReadsTakeTurns(t *testing.T) {
 			if err := <-done; err != nil || unreadtest.TurnsInUse(budget) != 0 {
 				t.Errorf("%s: got error %v, want none and no turn in use", name, err)
 			}
+		}
+	})
+}
+
+func TestForwardedReadsWhileAllTurnsAreInUse(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		holder, ctx := c.Start(node.Config{Name: "holder"}), t.Context()
+		value, writes := strings.Repeat("x", 60_000), dial(t, serve(t, holder, redis.Options{})).Pipeline()
+		writes.Set(ctx, "k", value, 0)
+		writes.HSet(ctx, "hash", "a", value, "b", value, "c", value, "d", value, "e", value)
+		if _, err := writes.Exec(ctx); err != nil {
+			t.Fatal(err)
+		}
+		forwarder := c.Start(node.Config{Name: "forwarder", Join: []string{holder.JoinAddr(false)}, Keyspaces: []string{"other"}, MaxMemory: 16 << 30})
+		remote := dial(t, serve(t, forwarder, redis.Options{}))
+		nodetest.Settle(5 * time.Second)
+
+		mget := func(keys int) string { return "MGET" + strings.Repeat(" k", keys) }
+		for _, test := range []struct {
+			name      string
+			maxMemory int64
+			commands  []string
+			wantErr   string
+		}{
+			{"small for the limit", 16 << 30, []string{mget(40), "HGETALL hash"}, ""},
+			{"large with the last key", lowMemoryLimit, []string{mget(5)}, ""},
+			{"holding key locks", lowMemoryLimit, []string{"MULTI", mget(6), "EXEC"}, ""},
+			{"timeout", lowMemoryLimit, []string{mget(6)}, "TRYAGAIN"},
+		} {
+			forwarder.Node.SetMaxMemory(test.maxMemory)
+			_, release := unreadtest.TakeTurns(forwarder.Node.API().UnreadReplies())
+			conn, start, gotErr := remote.Conn(), time.Now(), ""
+			for _, command := range test.commands {
+				if _, err := send(ctx, conn, command); err != nil {
+					gotErr, _, _ = strings.Cut(err.Error(), " ")
+				}
+			}
+			if took := time.Since(start); gotErr != test.wantErr || gotErr == "" && took > time.Second {
+				t.Errorf("%s: got error %q after %s, want %q", test.name, gotErr, took, test.wantErr)
+			}
+			release()
+			conn.Close()
 		}
 	})
 }

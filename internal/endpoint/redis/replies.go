@@ -51,6 +51,10 @@ func (c *conn) replyValues(names [][]byte, get func(name []byte) ([]byte, error)
 	var l collection
 	defer l.scan.End()
 	for _, name := range names {
+		if err := l.awaitTurn(c); err != nil {
+			c.replyErr(err)
+			return
+		}
 		value, err := get(name)
 		if isAbsent(err) {
 			value, err = nil, nil
@@ -58,7 +62,7 @@ func (c *conn) replyValues(names [][]byte, get func(name []byte) ([]byte, error)
 			value = []byte{}
 		}
 		if err == nil {
-			err = l.receive(c, "", value)
+			err = l.add("", value)
 		}
 		if err != nil {
 			c.replyErr(err)

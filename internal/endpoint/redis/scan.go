@@ -159,7 +159,7 @@ func scanElements(t client.Type) func(*conn, [][]byte) {
 		var position string
 		if err == nil {
 			n := 0
-			err = c.elements(string(args[1]), t, client.ElementsOptions{After: client.Position(after), Limit: o.count}, func(e *client.Element) error {
+			err = readElements(c, &l, string(args[1]), t, client.ElementsOptions{After: client.Position(after), Limit: o.count}, func(e *client.Element) error {
 				if n++; n == o.count {
 					position = string(e.Position)
 				}
@@ -171,7 +171,7 @@ func scanElements(t client.Type) func(*conn, [][]byte) {
 					value = e.Value
 				}
 				l.append(e.Path[0], value) // COUNT limits the reply, rather than maxCollected
-				return l.throttle(c, len(e.Path[0])+len(value))
+				return nil
 			})
 		}
 		if err != nil {
@@ -197,11 +197,11 @@ func keysLike(c *conn, args [][]byte) {
 	prefix, _ := rediscmd.Literal(pattern)
 	var l collection
 	defer l.scan.End()
-	err := c.keysUnder(prefix, func(e *client.Entry) error {
+	err := c.keysUnder(&l, prefix, func(e *client.Entry) error {
 		if !rediscmd.Match(pattern, e.Key) {
 			return nil
 		}
-		return l.receive(c, e.Key, nil)
+		return l.add(e.Key, nil)
 	})
 	if err != nil {
 		c.replyErr(err)

@@ -192,12 +192,12 @@ func sunion(c *conn, args [][]byte) {
 	defer union.scan.End()
 	seen := make(map[string]bool)
 	for _, key := range args[1:] {
-		err := c.elements(string(key), client.TypeSet, client.ElementsOptions{}, func(e *client.Element) error {
+		err := readElements(c, &union, string(key), client.TypeSet, client.ElementsOptions{}, func(e *client.Element) error {
 			if seen[e.Path[0]] {
 				return nil
 			}
 			seen[e.Path[0]] = true
-			return union.receive(c, e.Path[0], nil)
+			return union.add(e.Path[0], nil)
 		})
 		if err != nil {
 			c.replyErr(err)
