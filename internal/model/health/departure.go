@@ -30,12 +30,17 @@ func (f *Facts) CheckDeparture(server string) error {
 		return nil
 	}
 	var leaderless, last, weak, full []*Group
-	var awaited string // name of a server that could take over a replica, but is down
+	var fullSpare string // name of a server with a full disk that could take over a replica
+	var awaited string   // name of a server that could take over a replica, but is down
 	for i := range f.Groups {
 		g := &f.Groups[i]
 		stays := func(r Replica) bool { return r.Server != server && !f.Server(r.Server).Draining }
 		stores := func(r Replica) bool { return r.State.Answers() && !r.DiskFull }
 		learns := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return !r.Voter && stays(r) && !r.State.Missing() && !r.DiskFull })
+		spares := slices.DeleteFunc(f.spares(g), func(s Server) bool { return !s.Registered })
+		fullIndex := slices.IndexFunc(spares, func(s Server) bool { return s.DiskFull })
+		storing := g.countVoters(func(r Replica) bool { return stays(r) && stores(r) })
+		mayLoseStorage := g.countVoters(stores) >= g.quorum() // a majority has free disk space now
 		switch {
 		// Skip groups without a replica on this server. The exception is the system group,
 		// which stores the placement table: it coordinates every replica
@@ -43,13 +48,16 @@ func (f *Facts) CheckDeparture(server string) error {
 		case !g.Holds(server) && g.Name != SystemGroup:
 		case g.Leader == "" || g.QuorumLost():
 			leaderless = append(leaderless, g)
-		case !g.Holds(server), learns, slices.ContainsFunc(f.spares(g), func(s Server) bool { return s.Registered && !s.DiskFull }):
+		case !g.Holds(server), learns:
+		// Placement ignores disks, so it may choose any of the spare servers.
+		case fullIndex >= 0 && mayLoseStorage && 2*storing <= g.countVoters(stays)+1:
+			fullSpare = spares[fullIndex].Name
+		case len(spares) > 0:
 		case g.countVoters(stays) == 0:
 			last = append(last, g)
 		case 2*g.countVoters(func(r Replica) bool { return stays(r) && r.State.Answers() }) <= g.countVoters(stays):
 			weak = append(weak, g)
-		// The group has a majority with free disk space now, and would lose it.
-		case g.countVoters(stores) >= g.quorum() && 2*g.countVoters(func(r Replica) bool { return stays(r) && stores(r) }) <= g.countVoters(stays):
+		case mayLoseStorage && 2*storing <= g.countVoters(stays):
 			full = append(full, g)
 		// The group would keep its quorum without this replica. Even so, the replica is
 		// not dropped while a spare server that could take it over is down and may return.
@@ -72,6 +80,8 @@ func (f *Facts) CheckDeparture(server string) error {
 		return fmt.Errorf("%w, and without %s too few voters of %s would be running for a quorum; start or decommission the voters that are down, or start another server", ErrNeeded, server, Describe(weak))
 	case len(full) > 0:
 		return fmt.Errorf("%w, and without %s the quorum of %s would depend on a full disk; free disk space on %s, or start another server", ErrNeeded, server, Describe(full), List(full[0].fullVoters()))
+	case fullSpare != "":
+		return fmt.Errorf("%w safely, because a quorum could then depend on the full disk of the spare server %s; free disk space there, or exclude it with 'meshkv decommission %[2]s'", ErrNeeded, fullSpare)
 	case awaited != "":
 		return fmt.Errorf("%w, because the spare server %s is down; start it, or exclude it with 'meshkv decommission %s'", ErrNeeded, awaited, awaited)
 	}

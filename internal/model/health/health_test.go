@@ -251,6 +251,8 @@ func TestCheckDeparture(t *testing.T) {
 		{"a b c:full", ErrNeeded, ""},
 		{"a b c:full d:spare", nil, ""},
 		{"a b c:full d:full-spare", ErrNeeded, ""},
+		{"a b c:full d:full-spare e:spare", ErrNeeded, ""},
+		{"a b c d:full-spare", nil, ""},
 		{"b c a:full", nil, ""},
 		{"b c:full a:unreachable", nil, ""},
 		{"a", ErrNeeded, "the only copy"},
