@@ -52,7 +52,7 @@ func (a *app) importCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "validate the file, show its first keys and count the changes, without writing")
 	cmd.Flags().BoolVar(&o.Force, "force", false, "accept an export that was edited or truncated")
-	cmd.Flags().BoolVar(&o.Prune, "prune", false, "delete the keys under the prefix that are not in the input; --dry-run lists them")
+	cmd.Flags().BoolVar(&o.Prune, "prune", false, "delete the keys under the prefix that are not in the input, except locks; --dry-run lists them")
 	cmd.Flags().BoolVar(&all, "all", false, "import a file written by 'export --all', keeping the name of each keyspace")
 	cmd.Flags().StringVar(&o.Format, "format", "", "input format: env, plain (literal values), csv, json (one object per key) or object (one JSON object with all keys); detected by default")
 	cmd.Flags().StringSliceVar(&o.Columns, "columns", nil, "columns to import, as KEY,VALUE[,EXPIRES]: names of CSV columns or JSON fields, or positions such as 1,2 for CSV without a header")

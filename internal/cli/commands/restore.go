@@ -22,6 +22,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			"  backup   overwrite the keys that are in the backup; keep the others, unless --exact deletes them\n" +
 			"  missing  only add keys that do not exist\n" +
 			"  present  skip the keyspace\n" +
+			"It skips and lists the keys that may be held locks, and never removes a push of 'meshkv files'.\n" +
 			"To resume an interrupted restore, repeat it with --wins backup.",
 		Example: "  meshkv restore /var/backups/meshkv.backup\n  meshkv restore meshkv.backup --keyspaces config --wins backup --dry-run",
 		Args:    exactArgs("FILE"),
