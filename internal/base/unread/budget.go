@@ -6,6 +6,7 @@ import (
 	"container/list"
 	"io"
 	"sync"
+	"sync/atomic"
 )
 
 const (
@@ -28,6 +29,7 @@ type Budget struct {
 
 	encodings encodings
 	scans     chan struct{} // has an element for each scan in progress
+	exempt    atomic.Int64  // bytes that scans have collected under Exempt
 	scansOnce sync.Once     // makes scans
 
 	mu    sync.Mutex // protects the fields below

@@ -62,8 +62,10 @@ const MaxScans = 2
 //
 // The zero Scan is ready for use. A Scan is not safe for concurrent use.
 type Scan struct {
-	size  int
-	turns chan struct{} // Budget.scans while the scan has a turn, and otherwise nil
+	size   int
+	turns  chan struct{} // Budget.scans while the scan has a turn, and otherwise nil
+	exempt int64         // the bytes that the scan has added to budget.exempt
+	budget *Budget
 }
 
 // Add counts size more bytes as collected.
@@ -82,7 +84,25 @@ func (s *Scan) End() {
 	if s.turns != nil {
 		<-s.turns
 	}
+	if s.exempt > 0 {
+		s.budget.exempt.Add(-s.exempt)
+	}
 	*s = Scan{}
+}
+
+// exemptDivisor is the memory limit divided by the total size of the scans that [Budget.Exempt] admits.
+const exemptDivisor = 16
+
+// Exempt reports whether s may collect more without a turn, because all such scans together are
+// small for the memory limit. It is for scans that would keep a turn for many round trips.
+func (b *Budget) Exempt(s *Scan) bool {
+	growth := int64(s.size) - s.exempt
+	if b.exempt.Add(growth) > b.MaxMemory()/exemptDivisor {
+		b.exempt.Add(-growth)
+		return false
+	}
+	s.exempt, s.budget = int64(s.size), b
+	return true
 }
 
 // AwaitTurn waits until s may collect more. Only a large scan in a process with a memory limit has

@@ -168,10 +168,6 @@ func (l *collection) append(name string, value []byte) {
 	l.names, l.values = append(l.names, name), append(l.values, value)
 }
 
-// turnDivisor is the memory limit divided by the size at which a collection needs a turn. Commands
-// such as MGET keep their turn for one round trip per key, so smaller collections must not queue.
-const turnDivisor = 64
-
 var errNoTurn = fmt.Errorf("%w: timed out waiting for other large reads; retry the command, or read less at once", client.ErrOverloaded)
 
 // awaitTurn waits until c may read more items for l, for as long as a call may take. It returns
@@ -181,7 +177,7 @@ func (l *collection) awaitTurn(c *conn) error {
 		return nil
 	}
 	budget := c.server.api.UnreadReplies()
-	if int64(l.bytes) < budget.MaxMemory()/turnDivisor {
+	if budget.MaxMemory() <= 0 || budget.Exempt(&l.scan) { // commands such as MGET keep a turn for one round trip per key
 		return nil
 	}
 	if c.hasSyncedReplica() { // a local replica shares its values with l

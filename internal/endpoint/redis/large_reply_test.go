@@ -50,7 +50,7 @@ func TestLargeReplyWaitsToBeEncoded(t *testing.T) {
 }
 
 // lowMemoryLimit makes a collection of unread.MinEncodingSize bytes need a turn.
-const lowMemoryLimit = 64 * unread.MinEncodingSize
+const lowMemoryLimit = 16 * unread.MinEncodingSize
 
 func TestLargeForwardedReadsTakeTurns(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
