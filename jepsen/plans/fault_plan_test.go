@@ -30,6 +30,7 @@ var fixedPlans = map[string]string{
 	"restarts without space or memory":    "open servers=1 agents=1 workloads=dns fault/low-disk+agent+restart fault/memory-limit+agent+restart",
 	"DNS beside a refused clock":          "open servers=1 agents=2 workloads=dns fault/wrong-clock+agent+restart+long",
 	"advice to move a Consul prefix back": "open servers=1 agents=1 workloads=consul-prefix remove/consul-prefix move-prefix:1+busy",
+	"a move back beside a failed replica": "open servers=1 agents=1 workloads=consul-prefix fault/cut+agent+overlap+long move-prefix",
 	"repairs beside pushes and locks":     "open servers=1 agents=1 workloads=files,redis-locks undo/files restore-keys/redis-locks+overwrite",
 }
 

@@ -43,6 +43,8 @@ func TestMoveRefusals(t *testing.T) {
 		c.Net.Isolate(a2.Name())
 		a2.expect("PUT kv/app/b?flags=2 2", "200 true")
 		wantError(t, s1.move(ctx, ""), client.ErrUnavailable, "member a2")
+		nodetest.Settle(time.Minute) // it now counts as failed
+		wantError(t, s1.move(ctx, ""), client.ErrUnavailable, "member a2")
 		a1.expect("DELETE kv/app/taken", "200 true")
 		c.Net.Heal()
 		nodetest.Settle(time.Minute)

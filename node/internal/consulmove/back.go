@@ -182,7 +182,12 @@ func (m *move) askReplicas(ctx context.Context) (infos []client.KeyspaceInfo, er
 		return nil, err
 	}
 	infos = append(infos, known)
-	for _, name := range known.Members {
+	names := slices.Clone(known.Members)
+	for _, holder := range m.Directory.Holders(m.mount.Keyspace) { // known.Members omits the failed ones
+		names = append(names, holder.Name)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
 		reply, err := m.Router.Call(ctx, &client.Call{Op: client.OpInfo, Keyspace: m.mount.Keyspace, Member: name})
 		if err != nil {
 			return nil, fmt.Errorf("%w: member %s may have writes to keyspace %s that no other member has, and does not answer (%v); start it. %s",

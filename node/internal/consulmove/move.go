@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/route"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -29,8 +30,9 @@ const lockTTL = 5 * time.Second
 
 // Config holds the dependencies of a move.
 type Config struct {
-	Router   *route.Router
-	Replicas *replicas.Set
+	Router    *route.Router
+	Replicas  *replicas.Set
+	Directory *peers.Directory
 	// Level is the highest protocol level that all members support.
 	Level int
 	// Members is the number of members that are alive, including this node.
