@@ -136,7 +136,8 @@ func (e *Survey) checkAddresses() (all []problem.Problem) {
 		if len(p.SeenBy) == 0 && !notReached {
 			continue
 		}
-		cannotDial := cmp.Or(formatNames(seenBy(p, own.SeenBy...).SeenBy), "some nodes") // older versions name them only in their text
+		p = seenBy(p, own.SeenBy...)
+		cannotDial := cmp.Or(formatNames(p.SeenBy), "some nodes") // older versions name them only in their text
 		for _, o := range e.responding() {
 			e.explain(o, problem.Member, n.Name)
 			e.explain(o, problem.NoUDP, "")

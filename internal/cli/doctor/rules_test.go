@@ -319,3 +319,12 @@ func TestFindingSaysWhoSawItAndWhen(t *testing.T) {
 		}
 	})
 }
+
+// The fault may be at the node whose dial has failed, so that node is a witness too.
+func TestAddressFindingNamesTheDialer(t *testing.T) {
+	e := healthy(2)
+	e.Nodes[0].report(problem.Problem{Code: problem.NotReached, SeenBy: []string{"n2"}, Cause: "n2 cannot reach this node"})
+	if got := Diagnose(e); len(got) != 1 || got[0].Code != problem.Address || !slices.Equal(got[0].SeenBy, []string{"n1", "n2"}) {
+		t.Errorf("got %#v, want a finding about the address, seen by n1 and n2", got)
+	}
+}
