@@ -69,8 +69,13 @@ func (c budgetCodec) encode(out outgoing) (mem.BufferSlice, error) {
 		return c.CodecV2.Marshal(reply.response)
 	}
 	defer out.to.api.UnreadReplies().BeginEncoding(size)()
-	// gRPC's codec would encode the message twice, and copy the result to a pooled buffer.
-	data, err := reply.response.Marshal()
+	// Before version 3.7 of etcd's API, gRPC's codec would encode the message twice, and copy the
+	// result to a pooled buffer. A program that embeds a node may use either version.
+	legacy, ok := any(reply.response).(interface{ Marshal() ([]byte, error) })
+	if !ok {
+		return c.CodecV2.Marshal(reply.response)
+	}
+	data, err := legacy.Marshal()
 	return mem.BufferSlice{mem.SliceBuffer(data)}, err
 }
 
