@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -63,18 +64,12 @@ func TestNodeLosesPower(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.write(t, round, func() error { return lab.Kill(c.Nodes...) })
-		for i, n := range c.Nodes {
-			loss := lossyfs.Loss{Seed: uint64(round*len(c.Nodes) + i)}
-			if round%2 == 1 {
-				loss.Torn = 512
+		w.write(t, round, func() error {
+			if err := w.putUnsynced(t, fmt.Sprintf("%d/last", round)); err != nil {
+				return err
 			}
-			lost, err := n.Disk.PowerLoss(loss)
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Logf("round %d: %s: %+v", round, n.Name, lost)
-		}
+			return cutPower(t, c.Nodes, round)
+		})
 		for _, n := range c.Nodes {
 			if err := errors.Join(n.Disk.SetFaults(lossyfs.Faults{}), c.Start(n)); err != nil {
 				t.Fatal(err)
@@ -95,6 +90,28 @@ func TestNodeLosesPower(t *testing.T) {
 	if lostAsync == 0 {
 		t.Error("no async write was lost, so the power loss had no effect")
 	}
+}
+
+// cutPower pauses the nodes, discards their unsynced data, and only then kills them. A process cannot
+// exit before its fsync ends, so killing it first would usually store all acknowledged writes.
+func cutPower(t *testing.T, nodes []*lab.Node, round int) error {
+	for _, n := range nodes {
+		if err := n.Signal(syscall.SIGSTOP); err != nil {
+			return err
+		}
+	}
+	for i, n := range nodes {
+		loss := lossyfs.Loss{Seed: uint64(round*len(nodes) + i)}
+		if round%2 == 1 {
+			loss.Torn = 512
+		}
+		lost, err := n.Disk.PowerLoss(loss)
+		if err != nil {
+			return err
+		}
+		t.Logf("round %d: %s: %+v", round, n.Name, lost)
+	}
+	return lab.Kill(nodes...)
 }
 
 // writers writes in each of the writeModes, to a keyspace named after the mode, and
@@ -150,6 +167,26 @@ func (w *writers) write(t *testing.T, round int, kill func() error) {
 	}
 	cancel()
 	wg.Wait()
+}
+
+// putUnsynced slows the disks down, and makes an asynchronous write that no disk has yet when it returns.
+func (w *writers) putUnsynced(t *testing.T, key string) error {
+	at, err := w.c.Nodes[0].Client(t.Context())
+	if err != nil {
+		return err
+	}
+	for _, n := range w.c.Nodes {
+		if err := n.Disk.SetFaults(lossyfs.Faults{SyncDelay: 300 * time.Millisecond}); err != nil {
+			return err
+		}
+	}
+	if _, err := client.NewKeyspace(at, "async").Put(t.Context(), key, []byte(key), nil); err != nil {
+		return err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.acked["async"] = append(w.acked["async"], key)
+	return nil
 }
 
 // catchUp waits until every node serves the strong keyspace and has received its peers'
