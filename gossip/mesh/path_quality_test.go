@@ -80,9 +80,9 @@ func TestFailedDialBackIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newCluster(t).startPair(nil)
 		time.Sleep(2 * dialBackInterval)
-		a.mu.Lock()
+		a.Mesh.mu.Lock()
 		a.roster.editPath(b.self.name, func(rec *record, p *paths.Peer) { p.SetDialOut(rec.inc(), paths.Missed) })
-		a.mu.Unlock()
+		a.Mesh.mu.Unlock()
 		expect(t, "silent", a.Silent(), []string{b.self.name})
 		a.until("Silent is empty", slowDialBackInterval+time.Second, func() bool { return len(a.Silent()) == 0 })
 	})
