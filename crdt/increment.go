@@ -145,6 +145,12 @@ func (d *Draft) dropIncrements(key string) error {
 // CounterValue is like the function [CounterValue], but includes the register that
 // increments add to. It ignores the cells for which visible returns false.
 func (r *Resolution) CounterValue(cells iter.Seq[*Cell], visible func(*Cell) bool) (int64, error) {
+	return r.counterOf(cells, visible).value()
+}
+
+// counterOf decodes the visible cells of a counter. The zero chain holds the register that
+// increments add to.
+func (r *Resolution) counterOf(cells iter.Seq[*Cell], visible func(*Cell) bool) counter {
 	c := counterOf(func(yield func(*Cell) bool) {
 		for c := range cells {
 			if visible(c) && !yield(c) {
@@ -159,7 +165,7 @@ func (r *Resolution) CounterValue(cells iter.Seq[*Cell], visible func(*Cell) boo
 			c.totals[chain{}] = total{minus: -uint64(n)}
 		}
 	}
-	return c.value()
+	return c
 }
 
 // rebasedPath returns the path for a copy of the increment c that [Replica.Again]

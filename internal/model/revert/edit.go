@@ -18,10 +18,10 @@ type Edit struct {
 	paths  []string     // the elements that expect covers; nil for the whole key
 	kind   crdt.Kind    // of those elements
 
-	count     func(d *crdt.Draft, key string, delta int64) error // nil, or corrects a counter
-	delta     int64
-	setExpiry bool
-	deadline  int64
+	corrections tally // the running totals that correct a counter
+	incremented bool  // they need a base; see crdt.Draft.Increment
+	setExpiry   bool
+	deadline    int64
 }
 
 // edit returns the write that turns have into want, or the reason why there is none.
@@ -53,7 +53,7 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	if want.Kind == crdt.KindCounter && !u.restoreCounter(&e, kept, want, nowMs) {
 		return Edit{}, undo.Overflow
 	}
-	if len(e.Remove)+len(e.Add) == 0 && e.count == nil && !e.setExpiry {
+	if len(e.Remove)+len(e.Add) == 0 && e.OnlyRewrites() {
 		return Edit{}, undo.Bound // only ephemeral elements differ
 	}
 	return e, ""
@@ -84,27 +84,6 @@ func (u *unit) removeSelected(e *Edit, have, want Value) (kept []*crdt.Cell) {
 		}
 	}
 	return kept
-}
-
-// restoreCounter completes e for a counter. It reports false if the correction overflows.
-//
-// A writer that has not seen a delete continues its running total, which brings the whole total
-// back. Adding the lost amount would then count it twice. Instead, the deleted totals are written
-// again under their own paths, where reads take the higher of two totals. Only the remaining
-// difference is added.
-func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int64) bool {
-	for _, c := range u.totals {
-		if restored := copyOf(c); !slices.ContainsFunc(kept, hasPath(c.Path)) {
-			e.Add, kept = append(e.Add, restored), append(kept, &restored)
-		}
-	}
-	after := valueOf(kept, nowMs, false)
-	if e.delta = want.Number - after.Number; e.delta != 0 || after.Kind == 0 {
-		if e.count = (*crdt.Draft).CounterAdd; want.incremented {
-			e.count = (*crdt.Draft).Increment
-		}
-	}
-	return !after.overflows && e.delta < 0 == (want.Number < after.Number)
 }
 
 func setsDeadline(c *crdt.Cell) bool {
@@ -150,11 +129,11 @@ func (e *Edit) Grows() bool {
 	for _, c := range e.Remove {
 		growth -= size(c)
 	}
-	return growth > 0 || e.count != nil && len(e.expect) == 0
+	return growth > 0 || len(e.corrections) > 0 && len(e.expect) == 0
 }
 
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.
-func (e *Edit) OnlyRewrites() bool { return e.count == nil && !e.setExpiry }
+func (e *Edit) OnlyRewrites() bool { return len(e.corrections) == 0 && !e.setExpiry }
 
 func size(c *crdt.Cell) int { return len(c.Key) + len(c.Path) + len(c.Value) }
 
@@ -176,8 +155,10 @@ func (e *Edit) Drafts() iter.Seq[func(*crdt.Draft) error] {
 			}
 			remove, add = remove[removes:], add[adds:]
 		}
-		if e.count != nil && !yield(func(d *crdt.Draft) error { return e.count(d, e.Key, e.delta) }) {
-			return
+		for totals := range e.corrections.batches() {
+			if !yield(func(d *crdt.Draft) error { return d.SetTotals(e.Key, totals, e.incremented) }) {
+				return
+			}
 		}
 		if e.setExpiry {
 			yield(func(d *crdt.Draft) error { return d.Expire(e.Key, e.deadline) })

@@ -20,6 +20,8 @@ type Value struct {
 	ephemeral   bool // the value, or one of its elements, is ephemeral
 	incremented bool // a counter that crdt.Draft.Increment has changed
 	overflows   bool
+	// tally and baseline are the parts of a counter. Both are nil if only its Number is known.
+	tally, baseline tally
 }
 
 // valueOf returns the value that cells have at a time. If element is true, they are the cells of
@@ -44,6 +46,10 @@ func valueOf(cells []*crdt.Cell, atMs int64, element bool) (v Value) {
 		var err error
 		v.Number, err = res.CounterValue(all, shows)
 		v.incremented, v.overflows = shown.Annotation(), err != nil
+		v.tally, v.baseline = res.CounterTotals(all, shows)
+		for series, t := range v.tally {
+			v.tally[series] = excess(t, v.baseline[series])
+		}
 	case crdt.KindFlag, crdt.KindInverseFlag:
 		if v.Parts = slices.Collect(crdt.Elements(all)); crdt.FlagValue(all, v.Kind) {
 			v.Number = 1

@@ -22,6 +22,10 @@ type Request struct {
 	Only   Action `json:"only,omitempty"`    // select only the changes that put, or that delete
 	// NXKeys also restores the missing keys that Redis's SET NX has written with a TTL.
 	NXKeys bool `json:"nx_keys,omitempty"`
+	// Merge also reverts the changes of a counter that others have added to since, and keeps those adds.
+	Merge bool `json:"merge,omitempty"`
+	// Late also selects the changes that have arrived within the period, but were made before it.
+	Late bool `json:"late,omitempty"`
 
 	// Pinned is true in the request that a [Result] returns. That request selects no change that
 	// is newer than the first page, and must be used for all later pages and for the writes.
@@ -61,6 +65,8 @@ type Reason string
 // The reasons.
 const (
 	Changed   Reason = "it has changed since"
+	Added     Reason = "it has been added to since; --merge reverts the change, and keeps those adds"
+	Late      Reason = "written before --since by its node's clock, and arrived later; --late reverts it too"
 	Unknown   Reason = "the history does not say who changed it, or when"
 	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"
@@ -83,6 +89,10 @@ type Result struct {
 	Equal   int     // keys that need no write
 	// AtStart counts the changes at exactly the time of a rollback, which it does not revert.
 	AtStart int
+	// Restores counts the selected changes that a restore or an import has made to the keys that
+	// are written. RestoredMs is the Unix time of the newest one.
+	Restores   int
+	RestoredMs int64
 	// Client is the name under which the history records the writes.
 	Client string
 	// OtherClients names a few clients whose changes Request.Client excludes.
