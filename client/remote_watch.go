@@ -13,6 +13,9 @@ import (
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
+// relayedValueBytes limits the values that a node keeps for a watch that it relays.
+const relayedValueBytes = 1 << 20
+
 // Watch implements Caller. It returns once the node has accepted the watch.
 func (c *Client) Watch(ctx context.Context, call *Call) (Watch, error) {
 	if c.opts.Member != "" || call.Member != "" {
@@ -24,9 +27,10 @@ func (c *Client) Watch(ctx context.Context, call *Call) (Watch, error) {
 		defer cancel()
 	}
 	lifetime, end := context.WithCancel(context.Background()) // the watch outlives ctx; Close cancels it
-	first := *copyOf(call.Watch)
-	first.untracked = first.untracked || op.IsRelayedWatch(ctx)
-	w := &remoteWatch{c: c, call: *call, view: newView(first), lifetime: lifetime, cancel: end}
+	w := &remoteWatch{c: c, call: *call, view: newView(*copyOf(call.Watch)), lifetime: lifetime, cancel: end}
+	if op.IsRelayedWatch(ctx) {
+		w.view.limitValues(relayedValueBytes)
+	}
 	for {
 		err := w.connect(ctx)
 		switch {

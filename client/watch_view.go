@@ -35,6 +35,11 @@ type view struct {
 	// group buffers the events of an incomplete transaction. They are withheld because
 	// the stream may break in the middle, and the next stream would repeat them.
 	group []Event
+
+	// maxValueBytes, if not 0, limits valueBytes. An entry beyond it is stored without its value,
+	// and listed in omitted.
+	maxValueBytes, valueBytes int
+	omitted                   map[*Entry]bool
 }
 
 // An entryIndex stores a view's entries. It is implemented by btree.Map and by the type
@@ -75,6 +80,10 @@ func newView(o WatchOptions) *view {
 	}
 	return v
 }
+
+// limitValues makes the view keep at most n bytes of values. It still reports all that a watch has
+// missed, but Event.Prev may then be nil.
+func (v *view) limitValues(n int) { v.maxValueBytes, v.omitted = n, make(map[*Entry]bool) }
 
 // reopen returns the options with which to open the next watch on the node. It also
 // returns out, with a resync event appended if the reader must start over. That is the
@@ -167,14 +176,36 @@ func (v *view) put(ev Event, out []Event) []Event {
 	if v.phase == phaseRebuild {
 		v.seen[key] = struct{}{}
 	}
-	ev.Prev, _ = v.entries.Get(key)
-	if ev.Prev != nil && ev.Prev.Version == ev.Entry.Version && ev.Prev.Expires.Equal(ev.Entry.Expires) {
+	before, _ := v.entries.Get(key)
+	if before != nil && before.Version == ev.Entry.Version && before.Expires.Equal(ev.Entry.Expires) {
 		return out
 	}
+	ev.Prev = v.release(before, ev.Prev)
 	next := new(Entry) // copy the entry, so that the whole event is not retained
 	*next = ev.Entry
+	if v.maxValueBytes > 0 && v.valueBytes+len(next.Value) > v.maxValueBytes {
+		next.Value, v.omitted[next] = nil, true
+	}
+	v.valueBytes += len(next.Value)
 	v.entries.Set(key, next)
 	return append(out, ev)
+}
+
+// release accounts for an entry that is replaced or deleted, which may be nil, and returns the Prev of
+// that event. sent is the Prev that the node has sent.
+func (v *view) release(before, sent *Entry) *Entry {
+	if before == nil {
+		return nil
+	}
+	if !v.omitted[before] {
+		v.valueBytes -= len(before.Value)
+		return before
+	}
+	delete(v.omitted, before)
+	if sent != nil && sent.Version == before.Version {
+		return sent
+	}
+	return nil
 }
 
 func (v *view) remove(ev Event, out []Event) []Event {
@@ -182,7 +213,7 @@ func (v *view) remove(ev Event, out []Event) []Event {
 	if !ok {
 		return out
 	}
-	ev.Prev = before
+	ev.Prev = v.release(before, ev.Prev)
 	return append(out, ev)
 }
 
@@ -193,7 +224,7 @@ func (v *view) complete(ev Event, out []Event) []Event {
 		for _, key := range v.entries.Keys() {
 			if _, ok := v.seen[key]; !ok {
 				before, _ := v.entries.Delete(key)
-				out = append(out, Event{Type: EventDelete, Entry: Entry{Key: key}, Prev: before, Reason: missedReason(before)})
+				out = append(out, Event{Type: EventDelete, Entry: Entry{Key: key}, Prev: v.release(before, nil), Reason: missedReason(before)})
 			}
 		}
 		if n := len(out); v.synced && n > 0 && out[n-1].Type == EventDelete && out[n-1].Cursor == "" {

@@ -21,7 +21,7 @@ func (n *modelNode) write(t *rapid.T) {
 	key := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "key")
 	n.seq++
 	prev, had := n.entries[key]
-	ev := Event{Type: EventPut, Entry: Entry{Key: key, Version: Version{1, n.seq}}}
+	ev := Event{Type: EventPut, Entry: Entry{Key: key, Version: Version{1, n.seq}, Value: []byte{byte(n.seq)}}}
 	if had {
 		ev.Prev = &prev
 	}
@@ -189,6 +189,10 @@ func TestViewHasNoGaps(t *testing.T) {
 			o.From = n.cursor(rapid.IntRange(0, len(n.log)).Draw(t, "from"))
 		}
 		v := newView(o)
+		limit := rapid.IntRange(0, 2).Draw(t, "limit")
+		if limit > 0 {
+			v.limitValues(limit)
+		}
 		var s *modelStream
 		shown := make(map[string]Version) // the state built from the events
 		synced := o.From != ""            // EventSynced was delivered, or is not expected
@@ -215,11 +219,20 @@ func TestViewHasNoGaps(t *testing.T) {
 				if ev.Prev != nil && ev.Prev.Version != shown[ev.Entry.Key] {
 					t.Fatalf("%s of %s: prev %v, shown %v", ev.Type, ev.Entry.Key, ev.Prev.Version, shown[ev.Entry.Key])
 				}
+				if ev.Prev != nil && !slices.Equal(ev.Prev.Value, []byte{byte(ev.Prev.Version.Seq)}) {
+					t.Fatalf("%s of %s: prev %v has the value %v", ev.Type, ev.Entry.Key, ev.Prev.Version, ev.Prev.Value)
+				}
+				if limit > 0 && v.valueBytes > limit {
+					t.Fatalf("the view keeps %d bytes of values, want at most %d", v.valueBytes, limit)
+				}
 				apply(shown, ev)
 				switch ev.Type {
 				case EventSynced:
 					synced = true
 				case EventResync:
+					if o.From == "" && !o.UpdatesOnly {
+						t.Fatal("a watch that has had a snapshot resyncs")
+					}
 					synced = false
 				}
 				var inc, at int

@@ -120,9 +120,9 @@ func TestForwardedWatchMoves(t *testing.T) {
 	})
 }
 
-// A node without a replica relays a watch, and keeps none of its values. The test is not parallel,
+// A node without a replica relays a watch, and keeps few of its values. The test is not parallel,
 // because it measures the heap.
-func TestForwardedWatchRetainsNoValues(t *testing.T) {
+func TestForwardedWatchRetainsFewValues(t *testing.T) {
 	liveHeap := func() int {
 		var m runtime.MemStats
 		runtime.GC()

@@ -5,7 +5,7 @@ import "context"
 type relayedKey struct{}
 
 // WithRelayedWatch returns a context for a watch that a node opens at a replica for its own client.
-// Such a watch keeps no copy of its entries. Like a watch of a local replica, it reports a gap as a resync.
+// Such a watch keeps the versions of its entries, but only a limited amount of their values.
 func WithRelayedWatch(ctx context.Context) context.Context {
 	return context.WithValue(ctx, relayedKey{}, true)
 }
