@@ -66,6 +66,10 @@ type Call struct {
 	// keyspace. Nodes of version 0.4 or earlier ignore the field.
 	ExpectStrong bool
 
+	// OnlyMissing makes an OpUpdate fail with ErrConflict if one of its keys exists at the node that
+	// executes it. It exists for restores. Nodes of version 0.5 or earlier ignore the field.
+	OnlyMissing bool
+
 	// Author says who has made a write that one node forwards to another, for the keyspace's
 	// history. Nodes ignore it in the calls of clients.
 	Author string
@@ -253,6 +257,11 @@ func (c *Call) Scopes() []Scope {
 		scopes := make([]Scope, len(c.Steps), len(c.Steps)+1)
 		for i := range c.Steps {
 			scopes[i] = Scope{Right: RightWrite, Keyspace: c.Keyspace, Key: c.Steps[i].Key}
+		}
+		if c.OnlyMissing {
+			for i := range c.Steps {
+				scopes = append(scopes, Scope{Right: RightRead, Keyspace: c.Keyspace, Key: c.Steps[i].Key})
+			}
 		}
 		if c.Update != nil && c.Update.Override {
 			scopes = append(scopes, Scope{Right: RightAdmin, Keyspace: c.Keyspace})

@@ -340,7 +340,7 @@ func (c *coder) typed(v *Call, layout op.Request) {
 	default:
 		o := orNew(c, &v.Update)
 		outer := c.open(4, 0)
-		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong})
+		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong}, bit{flagIfAbsent, &v.OnlyMissing})
 		text(c, &o.After)
 		c.acks(&o.Acks)
 		each(c, &v.Steps, (*coder).change)

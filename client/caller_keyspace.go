@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // NewKeyspace returns a Keyspace that sends each method call to c as a [Call] on the
@@ -156,6 +158,9 @@ func (c *Call) On(ctx context.Context, ks Keyspace) (r Reply, err error) {
 		d, err = ks.Delete(ctx, c.Key, c.Delete)
 		r.Deleted, r.Version = d.Deleted, d.Version
 	case OpUpdate:
+		if c.OnlyMissing {
+			ctx = op.WithOnlyMissing(ctx)
+		}
 		r.Version, err = ks.Update(ctx, c.Steps, c.Update)
 	case OpView:
 		r.Document, err = ks.View(ctx, c.Key, c.Get)

@@ -48,11 +48,15 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 		return client.Version{}, err
 	}
 	var dot crdt.Dot
-	merged := op.IsMerged(ctx)
+	merged, onlyMissing := op.IsMerged(ctx), op.IsOnlyMissing(ctx)
 	err = k.writeBatch(ctx, now, len(changes), concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		for i := range changes {
-			if c := &changes[i]; annotates(c) || k.resolutions.get(c.Key) != nil {
+			c := &changes[i]
+			if annotates(c) || k.resolutions.get(c.Key) != nil {
 				k.trimExpired(c.Key, now)
+			}
+			if onlyMissing && k.visibleSibling(c.Key) != nil {
+				return fmt.Errorf("%w: key %.100q exists", client.ErrConflict, c.Key)
 			}
 		}
 		dot, _, err = k.rep.Update(now, h, k.lifetimes.visible, func(d *crdt.Draft) error {

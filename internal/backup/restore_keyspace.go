@@ -107,39 +107,31 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 
 func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 	t, r := k.target, &k.report
-	if r.State == StateOccupied {
-		have := t.Keys(ctx, 0)
-		if t.Strong == nil { // unlike Keys, Contents covers logs and bounded counters
-			have = bulk.GroupByKey(client.Contents(ctx, t.Keyspace))
-		}
-		fences, err := t.Fences(ctx, 0)
-		if err != nil {
-			return err
-		}
-		m := bulk.Merger{Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins == WinsMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun}
-		fenced := 0
-		m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
-			key := cmp.Or(have.Key, want.Key)
-			skip := len(changes) > 0 && fences.Protect(key)
-			if skip && !fences.IsFence(key) {
-				fenced++
-			}
-			return skip
-		}
-		if err = m.Run(ctx, have, bulk.GroupByKey(k.changes()), r.Keys); fenced > 0 {
-			t.Conn.Notef(`warning: %s: skipped %s under %q, because Consul's keys there have moved to an eventual keyspace; to restore them, run "meshkv keyspace set KEYSPACE --consul-prefix none" first`,
-				t.Name(), display.Keys(fenced), fences)
-		}
-		r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
+	fences, err := t.Fences(ctx, 0)
+	if err != nil {
 		return err
 	}
-	var counts bulk.LoadCounts
-	if k.opts.DryRun {
-		counts, err = bulk.CountLoad(k.changes())
-	} else if counts, err = t.Load(ctx, k.changes(), k.part.Count.Changes); err != nil {
+	m := bulk.Merger{
+		Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins == WinsMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun,
+		AwaitReplicas: r.State != StateOccupied,
+	}
+	fenced := 0
+	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
+		key := cmp.Or(have.Key, want.Key)
+		skip := len(changes) > 0 && fences.Protect(key)
+		if skip && !fences.IsFence(key) {
+			fenced++
+		}
+		return skip
+	}
+	if err = m.Run(ctx, t.Contents(ctx), bulk.GroupByKey(k.changes()), r.Keys); fenced > 0 {
+		t.Conn.Notef(`warning: %s: skipped %s under %q, because Consul's keys there have moved to an eventual keyspace; to restore them, run "meshkv keyspace set KEYSPACE --consul-prefix none" first`,
+			t.Name(), display.Keys(fenced), fences)
+	}
+	r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
+	if err != nil && r.State != StateOccupied {
 		err = fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
 	}
-	r.Put, r.Expired = counts.Put, counts.Expired
 	return err
 }
 

@@ -1,9 +1,9 @@
 // Package bulk reads and writes whole keyspaces through a [client.Caller]. Backup, restore,
 // export, import and rollback are built on it.
 //
-// A [Target] is an open keyspace of either mode. [Target.Load] fills an empty keyspace. A
-// [Merger] writes into one that has keys: it joins a sorted source with a sorted listing
-// and sends only the differences, so an interrupted operation can be repeated.
+// A [Target] is an open keyspace of either mode. A [Merger] is the source of a repair from a
+// file: it joins the sorted file with a sorted listing, plans each key with package revert, and
+// writes the differences with package repair. An interrupted operation can therefore be repeated.
 package bulk
 
 import (

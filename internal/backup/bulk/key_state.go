@@ -1,17 +1,16 @@
 package bulk
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"iter"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/managed"
+	"github.com/meshkv/meshkv/internal/model/revert"
 )
 
 // A KeyState is the contents of a key, expressed as the changes that would recreate the
@@ -24,8 +23,12 @@ type KeyState struct {
 	// Owner is the kind of a key in a strong keyspace, or in a backup of one.
 	Owner managed.Kind
 
+	entry   strongEntry
 	expired int // values that withoutExpired has removed
 }
+
+// A strongEntry is the metadata of a key in a strong keyspace. A backup has only the LockIndex.
+type strongEntry struct{ Create, Mod, LockIndex uint64 }
 
 // A KeyChange is one of the changes that recreate a key.
 type KeyChange struct {
@@ -103,7 +106,7 @@ func (k *KeyState) Add(c client.Change, expires time.Time, ephemeral bool) {
 	if c.Verb == client.VerbPut { // only the backup of a strong keyspace has metadata
 		flags, lockIndex := metadata(&c)
 		k.Owner = managed.Classify(managed.Entry{Key: k.Key, HasTTL: !expires.IsZero(), Flags: flags, LockIndex: lockIndex})
-		p.Flags, p.N = flags, 0
+		p.Flags, p.N, p.Bound, k.entry.LockIndex = flags, 0, 0, lockIndex
 	}
 	k.Changes = append(k.Changes, p)
 }
@@ -182,78 +185,12 @@ func countValues(changes []KeyChange) int {
 	return len(changes)
 }
 
-// ChangesTo returns the changes that turn the key's current state k into the desired
-// state want. If want is empty, the changes delete the key. Contents that an export
-// cannot represent, such as ephemeral elements, are kept unless the key's type changes.
-func (k KeyState) ChangesTo(want KeyState, now time.Time) (out []client.Change) {
-	if len(want.Changes) == 0 {
-		want.Kind = k.Kind
-	}
-	if want.Kind == client.TypeLog || want.Kind == client.TypeBounded {
-		return k.replaceWith(want)
-	}
-	current, wanted := k.byPath(), want.byPath()
-	persist := false
-	for _, p := range k.Changes {
-		switch _, stays := wanted[p.PathID()]; {
-		case stays && k.Kind == want.Kind:
-		case p.Verb == client.VerbExpire:
-			persist = k.Kind == want.Kind && len(want.Changes) > 0
-		case k.Kind == client.TypeSet: // remove elements one by one, because a Delete removes only a limited number of them
-			out = append(out, client.Change{Verb: client.VerbSetRemove, Key: k.Key, Path: p.Path})
-		case k.Kind == client.TypeMap:
-			out = append(out, client.Change{Verb: client.VerbMapRemove, Key: k.Key, Path: p.Path})
-		case len(want.Changes) == 0:
-			out = append(out, client.Change{Verb: client.VerbDelete, Key: k.Key})
-		}
-	}
-	if k.Key != "" && k.Kind != want.Kind {
-		out = append(out, client.Change{Verb: client.VerbDelete, Key: k.Key})
-		current = nil
-	}
-	for _, p := range want.Changes {
-		old, exists := current[p.PathID()]
-		// Earlier changes may have emptied the key, which also removes its expiry.
-		if exists && p.equal(old) && (p.Verb != client.VerbExpire || len(out) == 0) {
-			continue
-		}
-		if exists && p.Verb == client.VerbCounterAdd {
-			out = append(out, client.Change{Verb: client.VerbCounterReset, Key: p.Key})
-		}
-		c := p.Change
-		if !p.Expires.IsZero() {
-			c.TTL = p.Expires.Sub(now)
-		}
-		out = append(out, c)
-	}
-	if persist {
-		out = append(out, client.Change{Verb: client.VerbPersist, Key: k.Key})
-	}
-	return out
-}
+// exists reports whether the key has any contents.
+func (k *KeyState) exists() bool { return len(k.Changes) > 0 || k.Unexportable != "" }
 
-// replaceWith implements ChangesTo for logs and bounded counters, which can only be
-// replaced as a whole.
-func (k *KeyState) replaceWith(want KeyState) (out []client.Change) {
-	same := func(a, b KeyChange) bool { return a.equal(&b) && a.Bound == b.Bound }
-	if k.Kind == want.Kind && slices.EqualFunc(k.Changes, want.Changes, same) {
-		return nil
-	}
-	if k.Key != "" {
-		out = append(out, client.Change{Verb: client.VerbDelete, Key: k.Key})
-	}
-	for i := range want.Changes {
-		out = append(out, want.Changes[i].Change)
-	}
-	return out
-}
-
-func (k *KeyState) byPath() map[string]*KeyChange {
-	at := make(map[string]*KeyChange, len(k.Changes))
-	for i := range k.Changes {
-		at[k.Changes[i].PathID()] = &k.Changes[i]
-	}
-	return at
+// Differs reports whether a repair from the state k to the state want has anything to write.
+func (k *KeyState) Differs(want *KeyState, now time.Time) bool {
+	return revert.To(k.value(), want.value(), now.UnixMilli()).Action != ""
 }
 
 // PathID encodes the change's path, which identifies the element or field within its
@@ -267,14 +204,4 @@ func (p *KeyChange) PathID() string {
 		b.WriteString(strconv.Itoa(len(f)) + ":" + f)
 	}
 	return b.String()
-}
-
-// expiryTolerance is how far apart two expiry times may be and still count as equal. An
-// imported expiry time is never exact: the import sends a TTL, and the node adds it to
-// its own clock.
-const expiryTolerance = time.Minute
-
-func (p *KeyChange) equal(o *KeyChange) bool {
-	return p.Verb == o.Verb && p.N == o.N && p.Flags == o.Flags && bytes.Equal(p.Value, o.Value) &&
-		p.Expires.IsZero() == o.Expires.IsZero() && p.Expires.Sub(o.Expires).Abs() < expiryTolerance
 }

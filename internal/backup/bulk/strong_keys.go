@@ -1,7 +1,6 @@
 package bulk
 
 import (
-	"cmp"
 	"context"
 	"iter"
 
@@ -10,8 +9,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
-// This file reads and writes the properties that only keys of strong keyspaces have, or
-// that a transaction cannot set: Consul's flags, and absolute expiry times.
+// This file reads the properties that only keys of strong keyspaces have.
 
 // StrongChange returns the change under which a key of a strong keyspace is saved. It is a
 // put whose otherwise unused fields N and Bound hold the key's metadata; see metadata.
@@ -58,8 +56,20 @@ func (t *Target) Keys(ctx context.Context, revision uint64) iter.Seq2[KeyState, 
 	}
 }
 
+// Contents is like [Target.Keys] for the present, but includes logs and bounded counters.
+func (t *Target) Contents(ctx context.Context) iter.Seq2[KeyState, error] {
+	switch {
+	case t.Strong != nil:
+		return t.Keys(ctx, 0)
+	case t.Absent:
+		return func(func(KeyState, error) bool) {}
+	}
+	return GroupByKey(client.Contents(ctx, t.Keyspace))
+}
+
 // setMetadata completes a key from a listing.
 func (k *KeyState) setMetadata(e *client.StrongEntry) {
+	k.entry = strongEntry{Create: e.Create, Mod: e.Mod, LockIndex: e.LockIndex}
 	hasTTL := false
 	for i := range k.Changes {
 		k.Changes[i].Flags, hasTTL = e.Flags, !k.Changes[i].Expires.IsZero()
@@ -106,21 +116,6 @@ func (t *Target) scanKeys(ctx context.Context, span client.TxnGet) iter.Seq2[cli
 			more = r.Results[0].More
 		}
 	}
-}
-
-// applyProgram atomically writes puts and deletes, with their flags and expiry times.
-func (t *Target) applyProgram(ctx context.Context, changes []client.Change, flags map[string]uint64) error {
-	steps := make([]program.Step, len(changes))
-	for i, c := range changes {
-		savedFlags, lockIndex := metadata(&c) // zero unless c comes from a backup
-		steps[i] = program.Step{Op: program.OpSet, Key: c.Key, Value: c.Value, Flags: cmp.Or(flags[c.Key], savedFlags), LockIndex: lockIndex}
-		if c.Verb == client.VerbDelete {
-			steps[i] = program.Step{Op: program.OpDelete, Key: c.Key}
-		} else if !c.Expires.IsZero() {
-			steps[i].Expiry = program.Expiry{Kind: program.At, Millis: c.Expires.UnixMilli()}
-		}
-	}
-	return t.RunProgram(ctx, steps...)
 }
 
 // RunProgram executes steps atomically in a strong keyspace.

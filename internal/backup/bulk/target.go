@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -114,28 +113,6 @@ func (t *Target) Create(ctx context.Context, spec client.KeyspaceSpec) error {
 // keys, because a freeze or a limit might reject them.
 func (t *Target) ChangeSettings(ctx context.Context, change *client.SettingsChange) error {
 	_, err := t.Conn.Call(ctx, &client.Call{Op: client.OpSettings, Keyspace: t.Name(), Settings: change})
-	return err
-}
-
-// apply writes changes atomically, as an update or as a transaction. flags holds the
-// nonzero flags of strong keys. override is as in client.UpdateOptions.
-func (t *Target) apply(ctx context.Context, changes []client.Change, flags map[string]uint64, override bool) error {
-	if t.Strong == nil {
-		_, err := t.Keyspace.Update(ctx, changes, &client.UpdateOptions{Override: override})
-		return err
-	}
-	if len(flags) > 0 || slices.ContainsFunc(changes, func(c client.Change) bool { return !c.Expires.IsZero() || c.N != 0 || c.Bound != 0 }) {
-		return t.applyProgram(ctx, changes, flags)
-	}
-	var txn client.Txn
-	for _, c := range changes { // the source of a strong keyspace has only puts and deletes
-		if c.Verb == client.VerbDelete {
-			txn.Then = append(txn.Then, client.TxnOp{Delete: &client.TxnDelete{Key: c.Key}})
-		} else {
-			txn.Then = append(txn.Then, client.TxnOp{Put: &client.TxnPut{Key: c.Key, Value: c.Value}})
-		}
-	}
-	_, err := t.Strong.Txn(ctx, &txn)
 	return err
 }
 

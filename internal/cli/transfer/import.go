@@ -102,7 +102,7 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 	m := bulk.Merger{Target: c, DryRun: o.DryRun, Exact: o.Prune}
 	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
 		pruned := isPruned(&have, &want)
-		if pruned && o.DryRun && len(changes) > 0 && c.Obstacle(have, want) == "" {
+		if pruned && o.DryRun && len(changes) > 0 && c.Plan(&have, &want, time.Now()).Skipped == "" {
 			t.Notef("would delete %q", have.Key)
 		}
 		return !pruned && len(want.Changes) == 0

@@ -178,7 +178,7 @@ func checkQuota(ctx context.Context, c *bulk.Target, f *section) error {
 // have is the zero value. If prune is true, it also calls fn for each key to be deleted.
 func eachChangedKey(ctx context.Context, c *bulk.Target, f *section, prune bool, fn func(have, want *bulk.KeyState)) error {
 	return bulk.Compare(c.Keys(ctx, 0), c.Storable(f.keys()), func(have, want bulk.KeyState, now time.Time) error {
-		if (prune && isPruned(&have, &want) || len(want.Changes) > 0) && len(have.ChangesTo(want, now)) > 0 {
+		if (prune && isPruned(&have, &want) || len(want.Changes) > 0) && have.Differs(&want, now) {
 			fn(&have, &want)
 		}
 		return nil

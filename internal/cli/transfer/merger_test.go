@@ -59,11 +59,8 @@ func TestMergerMatchesFile(t *testing.T) {
 
 func checkMergerMatchesFile(t *testing.T, cluster *nodetest.Cluster) {
 	ctx := t.Context()
-	ks, err := cluster.Start(node.Config{Name: "host-1"}).Node.Keyspace(ctx, "net")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &bulk.Target{Conn: new(bulk.Conn), Keyspace: ks}
+	conn := &bulk.Conn{Caller: cluster.Start(node.Config{Name: "host-1"}).Node.API()}
+	c := &bulk.Target{Conn: conn, Keyspace: client.NewKeyspace(conn, "net")}
 	merge := func(t *rapid.T, file string, exact bool) bulk.Counts {
 		f, err := openSection(file)
 		if err != nil {
@@ -124,7 +121,7 @@ func checkMergerMatchesFile(t *testing.T, cluster *nodetest.Cluster) {
 			}
 		}
 		check("after", after)
-		if again := merge(rt, second, exact); again.Put+again.Deleted > 0 {
+		if again := merge(rt, second, exact); again.Put+again.Deleted+again.Left > 0 {
 			rt.Fatalf("a second time: %+v", again)
 		}
 	})

@@ -51,7 +51,7 @@ func rollbackV04(ctx context.Context, c *bulk.Target, o UndoOptions, approve fun
 		step := program.Step{Op: program.OpDelete, Key: key}
 		d.reason = obstacleV04(have, want, expired[key], fences.Protect(key))
 		if d.reason == "" && len(changes) > 0 {
-			d.reason = c.Obstacle(have, want)
+			d.reason = c.Plan(&have, &want, time.Now()).Skipped
 		}
 		switch {
 		case len(changes) == 0 && (d.reason == "" || d.reason == undo.Fenced):

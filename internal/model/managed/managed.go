@@ -6,6 +6,7 @@
 package managed
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/meshkv/meshkv/internal/model/program"
@@ -141,6 +142,18 @@ func (k Kind) Obstacle(r Repair, a Action) undo.Reason {
 		return ""
 	}
 	return undo.MissingNX
+}
+
+// Obstacle is like [Kind.Obstacle], given the kinds of both the current and the wanted record. The
+// history knows the kinds that a value has had at any time, so there the wanted record protects the key too.
+func Obstacle(r Repair, a Action, have, want Kind) undo.Reason {
+	switch {
+	case a == Create:
+		return want.Obstacle(r, a)
+	case r.Source == History:
+		return cmp.Or(have.Obstacle(r, a), want.Obstacle(r, a))
+	}
+	return have.Obstacle(r, a)
 }
 
 // ActionOf returns the action that changes a key from its current to its wanted state.

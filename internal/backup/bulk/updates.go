@@ -1,0 +1,118 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/repair"
+)
+
+// replicationTimeout is how long an update waits for the other replicas; see Merger.AwaitReplicas.
+const replicationTimeout = 10 * time.Second
+
+// updates is the repair.Store that writes to an eventual keyspace through its API. A write has a
+// condition only if the Merger adds missing keys. It is safe for concurrent use.
+type updates struct {
+	merger   *Merger
+	skipAcks atomic.Bool // set once a member is too slow or down; later updates do not wait for replication
+}
+
+// Apply implements repair.Store. It halves a batch that does not fit in one update, or has a key that
+// has been created meanwhile.
+func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []bool, err error) {
+	var changes []client.Change
+	for _, w := range batch {
+		changes = append(changes, w.Changes...)
+	}
+	onlyMissing := s.isConditional(batch[0])
+	mixed := slices.ContainsFunc(batch, func(w *repair.Write) bool { return s.isConditional(w) != onlyMissing })
+	if len(batch) == 1 || !mixed && fitting(changes) == len(changes) {
+		switch err := s.write(ctx, changes, onlyMissing); {
+		case err == nil:
+			return slices.Repeat([]bool{true}, len(batch)), nil
+		case !onlyMissing || !errors.Is(err, client.ErrConflict):
+			return nil, err
+		case len(batch) == 1:
+			batch[0].Exists = true
+			return []bool{false}, nil
+		}
+	}
+	half := len(batch) / 2
+	if applied, err = s.Apply(ctx, batch[:half]); err != nil {
+		return applied, err
+	}
+	rest, err := s.Apply(ctx, batch[half:])
+	return append(applied, rest...), err
+}
+
+func (s *updates) isConditional(w *repair.Write) bool { return s.merger.OnlyMissing && !w.Exists }
+
+// write executes changes in as many updates as they need. Only the first has a condition.
+func (s *updates) write(ctx context.Context, changes []client.Change, onlyMissing bool) error {
+	for len(changes) > 0 {
+		n := fitting(changes)
+		if err := retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() error { return s.update(ctx, changes[:n], onlyMissing) }); err != nil {
+			return err
+		}
+		changes, onlyMissing = changes[n:], false
+	}
+	return nil
+}
+
+func (s *updates) update(ctx context.Context, changes []client.Change, onlyMissing bool) error {
+	m := s.merger
+	call := &client.Call{Op: client.OpUpdate, Keyspace: m.Name(), Steps: changes, Update: &client.UpdateOptions{Override: m.Override}, OnlyMissing: onlyMissing}
+	if m.AwaitReplicas && !s.skipAcks.Load() {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, replicationTimeout)
+		defer cancel()
+		call.Update.Acks = client.AcksAll
+	}
+	_, err := m.Conn.Call(ctx, call)
+	if errors.Is(err, client.ErrWriteConcern) { // the changes were written, but not replicated in time
+		s.skipAcks.Store(true)
+		return nil
+	}
+	return err
+}
+
+// fitting returns how many of the first changes fit in one update.
+func fitting(changes []client.Change) int {
+	bytes := 0
+	for i := range changes {
+		c := &changes[i]
+		bytes += 32 + len(c.Key) + len(c.Value)
+		for _, field := range c.Path {
+			bytes += 1 + len(field)
+		}
+		if i == client.MaxUpdateChanges || i > 0 && bytes > client.MaxUpdateBytes {
+			return i
+		}
+	}
+	return len(changes)
+}
+
+// isUnfinished reports whether have is what an interrupted repair leaves of the large key want: the
+// result of its first few updates.
+func isUnfinished(have, want *KeyState, now time.Time) bool {
+	if have.Kind != want.Kind || len(have.Changes) >= len(want.Changes) {
+		return false
+	}
+	changes := new(Target).Plan(new(KeyState), want, now).Changes
+	written := 0
+	for written < len(have.Changes) && written < len(changes) {
+		written += fitting(changes[written:])
+	}
+	if written != len(have.Changes) {
+		return false
+	}
+	first := KeyState{Key: want.Key, Kind: want.Kind}
+	for _, c := range changes[:written] {
+		first.Add(c, c.Expires, false)
+	}
+	return !have.Differs(&first, now)
+}

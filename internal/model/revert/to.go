@@ -1,0 +1,68 @@
+package revert
+
+import (
+	"slices"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// expiryToleranceMs is how far apart the deadlines in a file and in a keyspace may be and still count
+// as equal. An imported deadline may be inexact: an older node adds a TTL to its own clock.
+const expiryToleranceMs = 60_000
+
+// To returns the plan that turns the listed value of a key into the value in a file. A file has no
+// history, so the plan replaces whatever the key holds.
+//
+// The caller sets the exported fields of both values, and omits what has expired or is ephemeral. A
+// value other than the zero Value has at least one part, and the parts are sorted by path. To assigns
+// their dots, which mean nothing outside the plan.
+func To(have, want Value, nowMs int64) Plan {
+	have.single, want.single = have.Kind == crdt.KindRegister, want.Kind == crdt.KindRegister
+	p := Plan{Have: have, Want: want, Exists: have.Kind != 0}
+	for i, c := range slices.Concat(have.Parts, want.Parts) {
+		c.Dot = crdt.Dot{Seq: uint64(i) + 1}
+	}
+	want = want.sharing(have)
+	if have.equal(want) {
+		return p
+	}
+	u := unit{live: have.Parts, target: want.Parts}
+	if have.Deadline != 0 && !have.single {
+		u.live = append(slices.Clip(u.live), &crdt.Cell{Kind: crdt.KindExpiry, Flags: crdt.FlagAnnotation, Expires: have.Deadline})
+	}
+	if p.Edit, p.Skipped = u.edit(have, want, nowMs); p.Skipped == "" {
+		p.Action = actionOf(want)
+	}
+	return p
+}
+
+func actionOf(want Value) undo.Action {
+	if want.Kind == 0 {
+		return undo.Delete
+	}
+	return undo.Put
+}
+
+// sharing returns v with the parts and the deadline of have, wherever a read could not tell them from its own.
+func (v Value) sharing(have Value) Value {
+	if near(v.Deadline, have.Deadline) {
+		v.Deadline = have.Deadline
+	}
+	v.Parts = slices.Clone(v.Parts)
+	for i, c := range v.Parts {
+		j, found := slices.BinarySearchFunc(have.Parts, c.Path, comparePath)
+		if found && sameContent(c, have.Parts[j]) && near(c.Expires, have.Parts[j].Expires) {
+			v.Parts[i] = have.Parts[j]
+		}
+	}
+	return v
+}
+
+func near(a, b int64) bool {
+	if a == 0 || b == 0 {
+		return a == b
+	}
+	return max(a, b)-min(a, b) < expiryToleranceMs
+}
+
