@@ -17,6 +17,7 @@ func (n *Node) newRouter() *route.Router {
 		Replicas:        n.replicas,
 		Watermarks:      n.watermarks,
 		Strong:          n.strong,
+		StrongSettings:  n.history.StrongSettings,
 		Mirrors:         n.mirrors,
 		Ordered:         n.ordered,
 		Forwarder:       n.forward,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 )
 
 const keyspace = "bench"
@@ -43,7 +44,7 @@ func generate(name string, keys int) error {
 	}
 	w, err := backup.NewWriter(f, backup.Head{At: time.Now()})
 	if err == nil {
-		err = w.Begin(backup.Keyspace{Name: keyspace, Mode: "eventual"})
+		err = w.Begin(backup.Keyspace{Name: keyspace, Description: describe.Description{Mode: "eventual"}})
 	}
 	var p client.Portion
 	for c := range changes(keys) {

@@ -3,7 +3,7 @@ package backup
 import (
 	"time"
 
-	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 )
 
 // Format is the first line of every new file. Its number changes when older versions cannot read the file.
@@ -39,15 +39,11 @@ type Head struct {
 // A Keyspace holds the name and configuration that a restore needs to recreate a
 // keyspace. The keys are stored in separate frames.
 type Keyspace struct {
-	Name     string                   `json:"name"`
-	Mode     string                   `json:"mode"`
-	Settings *client.KeyspaceSettings `json:"settings,omitempty"` // nil unless an eventual keyspace has settings
+	Name string `json:"name"`
+	describe.Description
 
-	// The remaining fields describe a strong keyspace.
+	// The remaining fields describe the snapshot of a strong keyspace.
 	Revision uint64 `json:"revision,omitempty"` // the revision at which the keys were read
-	Voters   int    `json:"voters,omitempty"`
-	Quota    uint64 `json:"quota,omitempty"`
-	OwnLog   bool   `json:"own_log,omitempty"`
 	// HighWater is the highest revision, fencing token or lease ID that the keyspace
 	// had issued, or 0 if that is unknown.
 	HighWater uint64 `json:"high_water,omitempty"`
@@ -56,14 +52,8 @@ type Keyspace struct {
 	Stale bool `json:"stale,omitempty"`
 }
 
-// A Pool holds the bounds of an allocation pool (a range of integers in a strong
-// keyspace), and up to client.MaxSavedBlocks of the blocks allocated from that range.
-type Pool struct {
-	Name   []byte              `json:"name"` // need not be UTF-8
-	First  uint64              `json:"first"`
-	Last   uint64              `json:"last"`
-	Blocks []client.SavedBlock `json:"blocks,omitempty"`
-}
+// A Pool is the body of a pool frame.
+type Pool = describe.Pool
 
 // A Missing is a keyspace that could not be saved.
 type Missing struct {

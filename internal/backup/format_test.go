@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 )
 
 func put(key, value string) client.Change {
@@ -27,7 +28,7 @@ func sampleBackup(t *testing.T) []byte {
 	}
 	w, err := NewWriter(&b, Head{Node: "a", At: time.Unix(1, 0).UTC()})
 	must(err)
-	must(w.Begin(Keyspace{Name: "net", Mode: "eventual", Settings: &client.KeyspaceSettings{MaxKeys: 5}}))
+	must(w.Begin(Keyspace{Name: "net", Description: describe.Description{Mode: "eventual", Settings: client.KeyspaceSettings{MaxKeys: 5}}}))
 	bound := put("b", "gone with its node")
 	bound.Ephemeral = true
 	until := put("c", "3")
@@ -42,7 +43,7 @@ func sampleBackup(t *testing.T) []byte {
 	if want := (Count{Keys: 3, Changes: 4, Bound: 4}); count != want {
 		t.Errorf("written: got %+v, want %+v", count, want)
 	}
-	must(w.Begin(Keyspace{Name: "empty", Mode: "strong", Voters: 3}))
+	must(w.Begin(Keyspace{Name: "empty", Description: describe.Description{Mode: "strong", Voters: 3}}))
 	_, err = w.End()
 	must(err)
 	must(w.Close())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -73,23 +74,10 @@ func RestoreRemoved(ctx context.Context, c *bulk.Conn, name string, o RemovedOpt
 // runRemoved is like Run for a copy, which lacks the configuration that the keyspace had when it was removed.
 func (r *Restore) runRemoved(ctx context.Context, c *bulk.Conn, removed *client.RemovedKeyspace) (*Report, error) {
 	k := &r.parts[0].Keyspace
-	k.Voters, k.OwnLog = removed.Voters, removed.OwnLog
-	if removed.Settings != (client.KeyspaceSettings{}) {
-		k.Settings = &removed.Settings
-	}
-	report, err := r.Run(ctx, c)
-	if err != nil || k.Mode != client.StrongMode || k.Settings == nil {
-		return report, err
-	}
-	keptNewer := report.Keyspaces[0].State == StateOccupied && r.opts.Wins != WinsBackup
-	if r.opts.DryRun || keptNewer {
-		return report, nil
-	}
-	// Run restores only the settings of eventual keyspaces.
-	if _, err := c.Call(ctx, &client.Call{Op: client.OpSettings, Keyspace: k.Name, Settings: &client.SettingsChange{History: &k.Settings.History}}); err != nil {
-		return nil, fmt.Errorf("restore: the keys were restored, but not the history period of keyspace %s: %w", k.Name, err)
-	}
-	return report, nil
+	description := describe.OfRemoved(removed)
+	description.Quota, description.Consul = k.Quota, k.Consul
+	k.Description = description
+	return r.Run(ctx, c)
 }
 
 // findRemoved returns the selected removal, once the nodes have saved their copies.

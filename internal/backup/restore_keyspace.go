@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -84,25 +85,32 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	if k.target, err = c.Open(ctx, k.report.Name); err != nil {
 		return err
 	}
+	if k.startsEpoch() && !k.opts.DryRun {
+		if k.report.Floor, err = k.startEpoch(ctx, false); err != nil {
+			return err
+		}
+	}
+	pools, err := k.part.Keyspace.Apply(ctx, k.target, describe.ApplyOptions{
+		Settings:   k.settingsPolicy(),
+		Join:       true,
+		Pools:      k.part.Pools(),
+		KeepTokens: !k.opts.NoEpoch,
+		WriteKeys:  func() error { return k.restoreKeys(ctx) },
+		DryRun:     k.opts.DryRun,
+	})
+	k.report.Pools, k.report.Blocks, k.report.BlocksInUse = pools.Pools, pools.Blocks, pools.InUse
+	return err
+}
+
+// settingsPolicy applies RestoreOptions.Wins to the settings.
+func (k *keyspaceRestore) settingsPolicy() describe.Policy {
 	switch {
-	case k.opts.DryRun:
-	case k.startsEpoch():
-		k.report.Floor, err = k.startEpoch(ctx, false)
-	case k.target.Absent:
-		err = k.create(ctx)
+	case k.opts.Wins == "", k.opts.Wins == WinsBackup:
+		return describe.Replace
+	case k.report.State == StateOccupied:
+		return describe.Keep
 	}
-	if err != nil {
-		return err
-	}
-	// Restore the allocation pools before the keys. Until the pools are back, a client
-	// could be given a block of integers that was already allocated in the backup.
-	if err := k.restorePools(ctx); err != nil {
-		return err
-	}
-	if err := k.restoreKeys(ctx); err != nil {
-		return err
-	}
-	return k.restoreSettings(ctx)
+	return describe.IfUnset
 }
 
 func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
@@ -126,7 +134,7 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 	}
 	if err = m.Run(ctx, t.Contents(ctx), bulk.GroupByKey(k.changes()), r.Keys); fenced > 0 {
 		t.Conn.Notef(`warning: %s: skipped %s under %q, because Consul's keys there have moved to an eventual keyspace; to restore them, run "meshkv keyspace set KEYSPACE --consul-prefix none" first`,
-			t.Name(), display.Keys(fenced), fences)
+			t.Name(), display.Keys(fenced), fences[0].Prefix)
 	}
 	r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
 	if err != nil && r.State != StateOccupied {
@@ -144,7 +152,7 @@ func (k *keyspaceRestore) changes() iter.Seq2[[]client.Change, error] {
 	return func(yield func([]client.Change, error) bool) {
 		for chunk, err := range k.part.Changes() {
 			chunk = slices.DeleteFunc(chunk, func(c client.Change) bool {
-				_, isFence := bulk.FencedPrefix(&c)
+				_, isFence := bulk.FenceOf(&c)
 				return isFence
 			})
 			if !yield(chunk, err) {
@@ -152,60 +160,4 @@ func (k *keyspaceRestore) changes() iter.Seq2[[]client.Change, error] {
 			}
 		}
 	}
-}
-
-func (k *keyspaceRestore) restoreSettings(ctx context.Context) error {
-	s := k.part.Keyspace.Settings
-	if k.opts.DryRun || k.target.Strong != nil || k.report.State == StateOccupied && k.opts.Wins != WinsBackup || s == nil && !k.target.HasSettings() {
-		return nil
-	}
-	if err := k.target.ChangeSettings(ctx, allSettings(s)); err != nil {
-		return fmt.Errorf("the keys were restored, but not the keyspace's settings: %w", err)
-	}
-	return nil
-}
-
-// allSettings returns a change that assigns every setting, so that settings absent from
-// the backup are cleared.
-func allSettings(s *client.KeyspaceSettings) *client.SettingsChange {
-	if s == nil {
-		s = &client.KeyspaceSettings{}
-	}
-	change := &client.SettingsChange{
-		Frozen: &s.Frozen, MaxValue: &s.MaxValue, MaxKeys: &s.MaxKeys, MaxBytes: &s.MaxBytes, Rate: &s.Rate,
-		SettleAfterMs: &s.SettleAfterMs, Schema: &s.Schema, Order: &s.Order,
-	}
-	if s.History != "" { // a restore never turns on a history that an operator has turned off
-		change.History = &s.History
-	}
-	return change
-}
-
-// spec returns the specification for recreating the saved keyspace. A strong
-// keyspace gets the number of Raft voters that it had, if the cluster has enough
-// servers.
-func (k *keyspaceRestore) spec(ctx context.Context) (client.KeyspaceSpec, error) {
-	saved := &k.part.Keyspace
-	spec := client.KeyspaceSpec{Name: saved.Name, Mode: saved.Mode, Quota: saved.Quota, OwnLog: saved.OwnLog}
-	if saved.Mode != client.StrongMode {
-		return spec, nil
-	}
-	members, err := k.target.Conn.Members(ctx)
-	servers := slices.DeleteFunc(members, func(m client.Member) bool {
-		return m.Status != client.MemberAlive || !slices.Contains(m.Roles, "server")
-	})
-	if saved.Voters <= len(servers) && saved.Voters%2 == 1 { // a format 1 backup taken during a membership change may have an even count
-		spec.Voters = saved.Voters
-	}
-	return spec, err
-}
-
-// create creates the saved keyspace. Unlike startEpoch, it does not raise the keyspace's
-// revision and token counters.
-func (k *keyspaceRestore) create(ctx context.Context) error {
-	spec, err := k.spec(ctx)
-	if err != nil {
-		return err
-	}
-	return k.target.Create(ctx, spec)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -208,10 +209,11 @@ func (j *saveJob) saveSecurity(ctx context.Context) error {
 }
 
 func (j *saveJob) saveEventual(ctx context.Context, info *client.KeyspaceInfo, saved *KeyspaceReport) error {
-	k := Keyspace{Name: info.Name, Mode: info.Mode}
-	if info.Settings != (client.KeyspaceSettings{}) {
-		k.Settings = &info.Settings
+	description, err := describe.Read(ctx, j.conn, info)
+	if err != nil {
+		return err
 	}
+	k := Keyspace{Name: info.Name, Description: description}
 	if err := j.saveKeys(k, info, client.PackedContents(ctx, client.NewKeyspace(j.conn, info.Name))); err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,8 +10,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/fanout"
-	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 // concurrentProbes limits how many strong keyspaces are checked for a quorum at once. It
@@ -38,7 +37,7 @@ func (j *saveJob) probeAll(ctx context.Context, all []client.KeyspaceInfo) []str
 	work := fanout.New(concurrentProbes)
 	for i, info := range all {
 		if info.Mode == client.StrongMode {
-			work.Go(func() { sources[i] = j.probe(ctx, info.Name) })
+			work.Go(func() { sources[i] = j.probe(ctx, &info) })
 		}
 	}
 	work.Wait()
@@ -46,24 +45,21 @@ func (j *saveJob) probeAll(ctx context.Context, all []client.KeyspaceInfo) []str
 }
 
 // probe finds out whether a strong keyspace has a quorum, and reads its configuration.
-func (j *saveJob) probe(ctx context.Context, name string) (src strongSource) {
-	src.head = Keyspace{Name: name, Mode: client.StrongMode}
-	_, src.err = j.conn.StrongCall(ctx, name, &client.StrongCall{Kind: client.CallStatus})
-	if src.head.Stale = j.opts.AllowStale && isUnavailable(src.err); src.err != nil && !src.head.Stale {
+func (j *saveJob) probe(ctx context.Context, info *client.KeyspaceInfo) (src strongSource) {
+	src.head.Name = info.Name
+	_, err := j.conn.StrongCall(ctx, info.Name, &client.StrongCall{Kind: client.CallStatus})
+	src.head.Stale = j.opts.AllowStale && isUnavailable(err)
+	if err != nil && !src.head.Stale {
+		src.err = err
 		return src
 	}
-	group, err := j.conn.StrongInfo(ctx, name)
-	if src.err = nil; err != nil {
-		// With AllowStale, continue even if no server can report the keyspace's
-		// configuration. A restore then uses the defaults.
-		if !src.head.Stale {
-			src.err = err
-		}
-		return src
+	src.head.Description, err = describe.Read(ctx, j.conn, info)
+	src.hasPools = src.head.Voters > 0 // a server has answered
+	// With AllowStale, continue even if no server can report the keyspace's configuration. A
+	// restore then uses the defaults.
+	if !src.head.Stale {
+		src.err = err
 	}
-	src.head.Quota, src.head.OwnLog, src.hasPools = group.Quota, !reply.IsSharedLog(group.Group), true
-	voters := slices.DeleteFunc(group.Voters, func(v client.StrongVoter) bool { return v.Role != "voter" })
-	src.head.Voters = cmp.Or(group.WantedVoters, len(voters))
 	return src
 }
 
@@ -104,59 +100,10 @@ func (j *saveJob) saveStrong(ctx context.Context, info *client.KeyspaceInfo, src
 }
 
 func (j *saveJob) savePools(ctx context.Context, k *Keyspace, saved *KeyspaceReport) error {
-	for name := ""; ; saved.Pools++ {
-		r, err := j.conn.StrongCall(ctx, k.Name, &client.StrongCall{Kind: client.CallNextPool, Name: name, Local: k.Stale})
-		if err != nil || len(r.Keys) == 0 {
-			return err
-		}
-		name = r.Keys[0]
-		pool := Pool{Name: []byte(name), First: r.First, Last: r.First + r.Size}
-		for a, err := range allocations(ctx, j.conn, k.Name, name, 0, k.Stale) {
-			switch {
-			case errors.Is(err, client.ErrNotFound): // the pool was removed concurrently
-				continue
-			case err != nil:
-				return err
-			case a.Session != 0:
-				saved.Bound++
-				continue
-			case len(pool.Blocks) == client.MaxSavedBlocks:
-				if err := j.out.Pool(pool); err != nil {
-					return err
-				}
-				pool.Blocks = pool.Blocks[:0]
-			}
-			pool.First, pool.Last = min(pool.First, a.First), max(pool.Last, a.First+a.Size-1) // the pool may have grown concurrently
-			pool.Blocks = append(pool.Blocks, client.SavedBlock{First: a.First, Size: a.Size, Token: a.Token, Label: []byte(a.Label)})
-			saved.Blocks++
-		}
-		if err := j.out.Pool(pool); err != nil {
-			return err
-		}
-	}
-}
-
-// allocations yields the allocated blocks of a pool in ascending order, starting with
-// the first block at or above from. The iteration ends after the first error.
-func allocations(ctx context.Context, c *bulk.Conn, keyspace, pool string, from uint64, local bool) iter.Seq2[client.Allocation, error] {
-	return func(yield func(client.Allocation, error) bool) {
-		for {
-			r, err := c.StrongCall(ctx, keyspace, &client.StrongCall{Kind: client.CallListPool, Name: pool, First: from, Local: local})
-			if err != nil {
-				yield(client.Allocation{}, err)
-				return
-			}
-			for _, a := range r.Allocations {
-				if !yield(a, nil) {
-					return
-				}
-				from = a.First + a.Size
-			}
-			if len(r.Allocations) == 0 || from == 0 { // the cursor overflows to 0 if a block ends at the largest integer
-				return
-			}
-		}
-	}
+	counts, err := describe.Pools(ctx, j.conn, k.Name, k.Stale, j.out.Pool)
+	saved.Pools, saved.Blocks = counts.Pools, counts.Blocks
+	saved.Bound += counts.Bound
+	return err
 }
 
 // strongContents yields the keys of a strong keyspace as encoded chunks, in the format of

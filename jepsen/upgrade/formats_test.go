@@ -30,7 +30,10 @@ type format struct {
 	files  string   // a regular expression for the format's paths in a data directory
 	json   []string // the declarations that are stored as JSON
 	binary []string // the declarations that a codec of our own stores
-	layout string   // a regular expression for a whole file, if no declaration describes it
+	// ignores matches the JSON fields that belong to the format "description". The readers of this
+	// number skip them.
+	ignores string
+	layout  string // a regular expression for a whole file, if no declaration describes it
 }
 
 // replicated is the number of a record that nodes exchange through a keyspace. It stands for
@@ -38,11 +41,12 @@ type format struct {
 const replicated = "protocol level"
 
 var formats = []format{
-	{name: "export", number: "internal/cli/transfer.exportFormat",
+	{name: "export", number: "internal/cli/transfer.exportFormat", ignores: `^\.(consul|history|own_log|pools|quota|voters)\b`,
 		json: []string{"internal/cli/transfer.exportHeader", "internal/cli/transfer.exportLine", "client.Verb"}},
-	{name: "backup", number: "internal/backup.Format", files: `removed/.+`,
-		json:   []string{"internal/backup.Head", "internal/backup.Keyspace", "internal/backup.Pool", "internal/backup.Missing", "internal/backup.Count"},
+	{name: "backup", number: "internal/backup.Format", files: `removed/.+`, ignores: `^\.(consul|history)\b`,
+		json:   []string{"internal/backup.Head", "internal/backup.Keyspace", "internal/backup/describe.Pool", "internal/backup.Missing", "internal/backup.Count"},
 		binary: []string{"internal/backup.frame*", "client.Change"}},
+	{name: "description", json: []string{"internal/backup/describe.Description", "internal/backup/describe.Pool"}},
 
 	{name: "store", number: "storage.annotatedFormat", files: `meshkv\.db|wal-\w+\.log`,
 		binary: []string{"storage.Batch", "storage.recordHeader", "storage.segmentHeader"}},
@@ -118,6 +122,9 @@ func (f format) fields(t *testing.T, src *source) string {
 	}
 	for _, name := range f.json {
 		lines = append(append(lines, src.describe(t, name, true)...), "")
+	}
+	if f.ignores != "" {
+		lines = slices.DeleteFunc(lines, regexp.MustCompile(f.ignores).MatchString)
 	}
 	for _, name := range f.binary {
 		lines = append(append(lines, src.describe(t, name, false)...), "")

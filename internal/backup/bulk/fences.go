@@ -11,46 +11,75 @@ import (
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
-// Fences lists the prefixes of a strong keyspace that have moved to eventual keyspaces. The strong
-// keyspace rejects writes to them, and to the keys that record that; see program.FenceKey.
-type Fences []string
+// A Fence marks a prefix of a strong keyspace that has moved to an eventual keyspace, or is moving.
+// The strong keyspace rejects writes to the prefix, and to the key that records the fence; see
+// program.FenceKey.
+type Fence struct {
+	Prefix            string
+	consulmount.Fence // zero if the value is malformed
+}
+
+// FenceOf reports whether a change from [StrongChange] is a fence, and decodes it.
+func FenceOf(c *client.Change) (f Fence, isFence bool) {
+	_, lockIndex := metadata(c)
+	if f.Prefix, isFence = program.FencedPrefix(c.Key, lockIndex); isFence {
+		f.Fence, _ = consulmount.ParseFence(&client.StrongEntry{Value: c.Value}) // a malformed fence still rejects writes
+	}
+	return f, isFence
+}
+
+// Fences lists the fences of a keyspace.
+type Fences []Fence
 
 // IsFence reports whether key records one of the fences.
-func (f Fences) IsFence(key string) bool {
+func (fences Fences) IsFence(key string) bool {
 	prefix, ok := strings.CutPrefix(key, program.FenceKey)
-	return ok && slices.Contains(f, prefix)
+	return ok && slices.ContainsFunc(fences, func(f Fence) bool { return f.Prefix == prefix })
 }
 
 // Protect reports whether key is a fence, or has the prefix of one.
-func (f Fences) Protect(key string) bool {
-	return f.IsFence(key) || slices.ContainsFunc(f, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
-}
-
-// FencedPrefix is program.FencedPrefix for a change from [StrongChange].
-func FencedPrefix(c *client.Change) (prefix string, isFence bool) {
-	_, lockIndex := metadata(c)
-	return program.FencedPrefix(c.Key, lockIndex)
+func (fences Fences) Protect(key string) bool {
+	return fences.IsFence(key) || slices.ContainsFunc(fences, func(f Fence) bool { return strings.HasPrefix(key, f.Prefix) })
 }
 
 // Fences returns the fences of the keyspace. A nonzero revision selects an earlier state. A client
 // that may not read them gets none, and learns of a fence when a write fails.
-func (t *Target) Fences(ctx context.Context, revision uint64) (fences Fences, err error) {
+func (t *Target) Fences(ctx context.Context, revision uint64) (Fences, error) {
 	if t.Strong == nil {
 		return nil, nil
 	}
+	return t.Conn.readFences(ctx, t.Name(), revision, false)
+}
+
+// LocalFences is like [Target.Fences], but reads one replica, and so needs no quorum.
+func (c *Conn) LocalFences(ctx context.Context, strong string) (Fences, error) {
+	return c.readFences(ctx, strong, 0, true)
+}
+
+func (c *Conn) readFences(ctx context.Context, strong string, revision uint64, local bool) (fences Fences, err error) {
 	span := consulmount.Fences()
 	span.Revision = revision
-	for e, err := range t.scanKeys(ctx, span) {
-		if errors.Is(err, client.ErrDenied) {
+	for {
+		r, err := c.StrongCall(ctx, strong, &client.StrongCall{Kind: client.CallRange, Range: &span, Local: local})
+		switch {
+		case errors.Is(err, client.ErrDenied):
 			return nil, nil
-		} else if err != nil {
+		case errors.Is(err, client.ErrBadRequest): // version 0.1 has neither CallRange nor fences
+			return nil, nil
+		case err != nil:
 			return nil, err
 		}
-		if prefix, ok := program.FencedPrefix(e.Key, e.LockIndex); ok {
-			fences = append(fences, prefix)
+		page := &r.Txn.Results[0]
+		for i := range page.Entries {
+			if f, ok := FenceOf(new(StrongChange(&page.Entries[i]))); ok {
+				fences = append(fences, f)
+			}
+			span.Key = page.Entries[i].Key + "\x00"
+		}
+		if !page.More {
+			return fences, nil
 		}
 	}
-	return fences, nil
 }
 
 // FencesAt is like Fences for the time of past.
@@ -71,8 +100,8 @@ func (t *Target) FencesAt(ctx context.Context, past client.Past) (fences Fences,
 			return nil, err
 		}
 		for _, c := range k.Changes {
-			if prefix, ok := FencedPrefix(&c.Change); ok {
-				fences = append(fences, prefix)
+			if f, ok := FenceOf(&c.Change); ok {
+				fences = append(fences, f)
 			}
 		}
 	}

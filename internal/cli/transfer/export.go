@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -34,8 +33,8 @@ func (t *Client) Export(ctx context.Context, w io.Writer, keyspace string, o Exp
 	})
 }
 
-// ExportAll writes an export of each of the node's keyspaces to w, including the mode
-// and settings needed to recreate it. It skips keyspaces that the client may not read,
+// ExportAll writes an export of each of the node's keyspaces to w, including its
+// description and its pools. It skips keyspaces that the client may not read,
 // and then returns an error that names them.
 func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) error {
 	node, closer, err := t.Connect(ctx)
@@ -55,22 +54,16 @@ func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) er
 		return fmt.Errorf("export: the node has no keyspaces: %w", client.ErrNotFound)
 	}
 	for _, info := range all {
-		head := exportHeader{Partial: o.Partial, Mode: info.Mode}
-		if info.Settings != (client.KeyspaceSettings{}) {
-			text, err := json.Marshal(info.Settings)
-			if err == nil {
-				err = json.Unmarshal(text, &head.Settings) // both types use the same JSON field names
-			}
-			if err != nil {
-				return fmt.Errorf("export: %w", err)
-			}
-		}
 		c, err := node.Open(ctx, info.Name)
 		if errors.Is(err, client.ErrDenied) { // Open reads the settings, which requires the same permission as reading the keys
 			denied = append(denied, info.Name)
 			continue
 		} else if err != nil {
 			return err
+		}
+		head := exportHeader{Partial: o.Partial}
+		if err := head.describe(ctx, c, &info); err != nil {
+			return fmt.Errorf("export: keyspace %s: %w", info.Name, err)
 		}
 		if err := t.export(ctx, w, c, head, nil); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -21,9 +22,9 @@ import (
 // may contain several exports in a row.
 
 const (
-	// exportFormat needs a new number for any new field, setting or verb, because import rejects
-	// what it does not know. Version 0.4 reads no other number, so write the new one only for an
-	// export that needs it.
+	// exportFormat needs a new number for any new setting, verb or field of a change, because import
+	// rejects those. It ignores other fields of the header. Version 0.5 reads no other number, so write
+	// the new one only for an export that needs it.
 	exportFormat = "meshkv-export/1"
 	// maxExportRecord limits the size of an input record. It allows for a key and the
 	// largest value (1.5 MiB), even if JSON escapes every byte as six bytes, such as
@@ -41,10 +42,9 @@ type exportHeader struct {
 	At       time.Time `json:"at"`
 	Partial  bool      `json:"partial,omitempty"` // keys that cannot be imported were skipped
 
-	// Mode and Settings are written only by ExportAll, and are ignored when a single
-	// keyspace is imported.
-	Mode     string                 `json:"mode,omitempty"`
-	Settings *client.SettingsChange `json:"settings,omitempty"`
+	// Only ExportAll writes the whole description and the pools, and only ImportAll applies them.
+	describe.Description
+	Pools []describe.Pool `json:"pools,omitempty"`
 }
 
 type exportTrailer struct {

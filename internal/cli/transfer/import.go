@@ -201,29 +201,14 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 		return err
 	}
 	return each(func(c *bulk.Target, f *section) error {
-		return t.importKeyspace(ctx, c, f, &o, done)
+		return f.header.apply(ctx, c, o.DryRun, func() error {
+			res, err := t.importSection(ctx, c, f, &o)
+			if err != nil {
+				return err
+			}
+			return done(res)
+		})
 	})
-}
-
-// importKeyspace is like importSection, but also creates a missing keyspace with the
-// export's mode and settings. It passes the result to the callback done.
-func (t *Client) importKeyspace(ctx context.Context, c *bulk.Target, f *section, o *ImportOptions, done func(Result) error) error {
-	if c.Absent && !o.DryRun && f.header.Mode == client.StrongMode {
-		if err := c.Create(ctx, client.KeyspaceSpec{Name: c.Name(), Mode: client.StrongMode}); err != nil {
-			return err
-		}
-	}
-	res, err := t.importSection(ctx, c, f, o)
-	if err != nil {
-		return err
-	}
-	if err := done(res); err != nil {
-		return err
-	}
-	if c.Absent && !o.DryRun && f.header.Settings != nil && !f.header.Settings.Empty() {
-		return c.ChangeSettings(ctx, f.header.Settings)
-	}
-	return nil
 }
 
 // withSection opens and validates the input, and calls fn with the keyspace and one

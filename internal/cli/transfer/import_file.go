@@ -3,6 +3,7 @@ package transfer
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -192,7 +193,8 @@ func (e *importFile) scan(force bool) error {
 				return fmt.Errorf("line %d: the export has format %s, but this version reads only %s; use a newer meshkv", r.n, display.Printable(numbered.Format), exportFormat)
 			}
 			var head exportHeader
-			if err := json.Unmarshal(line, &head); err != nil {
+			var strict struct{ Settings *client.SettingsChange } // rejects an unknown setting, which would be lost
+			if err := cmp.Or(json.Unmarshal(line, &strict), json.Unmarshal(line, &head)); err != nil {
 				return fmt.Errorf("line %d: invalid export header: %v", r.n, err) // not %w, as below
 			}
 			if err := checkTruncated(); err != nil {

@@ -47,7 +47,7 @@ func rollbackV04(ctx context.Context, c *bulk.Target, o UndoOptions, approve fun
 	var steps []program.Step
 	review := func(have, want bulk.KeyState, changes []client.Change) (skip bool) {
 		key := cmp.Or(have.Key, want.Key)
-		d := KeyPlan{Action: string(undo.Put), Key: display.Printable(key), Current: describe(have), Then: describe(want)}
+		d := KeyPlan{Action: string(undo.Put), Key: display.Printable(key), Current: describeState(have), Then: describeState(want)}
 		step := program.Step{Op: program.OpDelete, Key: key}
 		d.reason = obstacleV04(have, want, expired[key], fences.Protect(key))
 		if d.reason == "" && len(changes) > 0 {
@@ -119,7 +119,7 @@ func obstacleV04(have, want bulk.KeyState, expired, fenced bool) undo.Reason {
 	return ""
 }
 
-func describe(k bulk.KeyState) string {
+func describeState(k bulk.KeyState) string {
 	changes := make([]client.Change, min(len(k.Changes), 16)) // more than fit in a table cell
 	for i := range changes {
 		changes[i] = k.Changes[i].Change

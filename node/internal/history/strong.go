@@ -42,6 +42,14 @@ func (k *Keeper) StrongID(name string) (id holdings.ID, exists bool) {
 	return strongID(e)
 }
 
+// StrongSettings returns the settings of a strong keyspace, which has only a history period.
+func (k *Keeper) StrongSettings(name string) (settings client.KeyspaceSettings) {
+	if id, exists := k.StrongID(name); exists {
+		settings, _ = k.cfg.Registry.Settings(context.Background(), id) // fails only if the context is done
+	}
+	return settings
+}
+
 func strongID(e host.Entry) (id holdings.ID, exists bool) {
 	name := e.Keyspace.Name
 	if name == "" || e.Keyspace.Removed || e.Keyspace.Shared || name == host.System {

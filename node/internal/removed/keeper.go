@@ -106,7 +106,8 @@ func (k *Keeper) SaveStrong(id string, last func() (*machine.View, machine.Revis
 		return
 	}
 	st := v.Status()
-	head := backup.Keyspace{Revision: uint64(st.Revision), Quota: st.Quota, HighWater: v.HighWater()}
+	head := backup.Keyspace{Revision: uint64(st.Revision), HighWater: v.HighWater()}
+	head.Quota = st.Quota
 	k.save(g, position{writes: uint64(committed)}, head, func(w *backup.Writer) error { return writeStrong(w, v) })
 }
 

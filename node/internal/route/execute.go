@@ -52,7 +52,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 		}
 		if info, ok := reply.Document.(client.KeyspaceInfo); ok { // fill in the members, which a single replica does not know
 			if p.strong {
-				info.Members = cfg.Strong.Servers(t.name)
+				info.Members, info.Settings = cfg.Strong.Servers(t.name), cfg.StrongSettings(t.name)
 			} else {
 				info.Members, info.ConsulPrefix = cfg.Replicas.MemberNames(t.name), cfg.Replicas.ConsulPrefix(t.name)
 			}

@@ -48,6 +48,8 @@ type Config struct {
 	Watermarks *replicas.Watermarks
 	// Strong has the placement table and the local Raft replicas.
 	Strong *strongspace.Manager
+	// StrongSettings returns the settings of a strong keyspace.
+	StrongSettings func(name string) client.KeyspaceSettings
 	// Mirrors has the local read-only replicas of strong keyspaces.
 	Mirrors *readreplica.Mirrors
 	// Ordered has the local ordered replicas of strong keyspaces.

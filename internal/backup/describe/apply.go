@@ -1,0 +1,129 @@
+package describe
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"reflect"
+	"slices"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+)
+
+// A Policy says whose settings a keyspace has after [Description.Apply].
+type Policy uint8
+
+// The policies.
+const (
+	Keep    Policy = iota // its own
+	IfUnset               // the described ones, unless it has any of its own
+	Replace               // the described ones
+)
+
+// ApplyOptions configure [Description.Apply].
+type ApplyOptions struct {
+	Settings Policy
+	// Join makes the node replicate an absent eventual keyspace. Otherwise the first write creates it.
+	Join bool
+	// Pools yields the saved pools of a strong keyspace. It may be nil.
+	Pools iter.Seq2[Pool, error]
+	// KeepTokens restores the blocks with their allocation tokens. The caller must have raised the
+	// keyspace's counters above those.
+	KeepTokens bool
+	// WriteKeys writes the keys, also in a dry run. It may be nil.
+	WriteKeys func() error
+	// DryRun only counts the pools.
+	DryRun bool
+}
+
+// Apply gives t the description d. It creates t if that is absent. The voters, the quota and the
+// log of an existing keyspace stay as they are. Package consulroute applies d.Consul, because a
+// prefix involves two keyspaces.
+//
+// The pools come before the keys, or else a client could be given a block that a key refers to.
+// The settings come last, because a freeze or a limit might reject the keys.
+func (d *Description) Apply(ctx context.Context, t *bulk.Target, o ApplyOptions) (counts PoolCounts, err error) {
+	absent := t.Absent && t.Strong == nil
+	creates := d.Mode == client.StrongMode || o.Join
+	if absent && creates && !o.DryRun {
+		spec, err := d.Spec(ctx, t.Conn, t.Name())
+		if err == nil {
+			err = t.Create(ctx, spec)
+		}
+		if err != nil {
+			return counts, err
+		}
+	}
+	if o.Pools != nil {
+		if counts, err = mergePools(ctx, t, &o); err != nil {
+			return counts, err
+		}
+	}
+	if o.WriteKeys != nil {
+		if err := o.WriteKeys(); err != nil {
+			return counts, err
+		}
+	}
+	if o.DryRun || o.Settings == Keep {
+		return counts, nil
+	}
+	if err := d.applySettings(ctx, t, o.Settings); err != nil {
+		return counts, fmt.Errorf("the keys were written, but not the keyspace's settings: %w", err)
+	}
+	return counts, nil
+}
+
+// Spec returns the specification that recreates the keyspace under a name. A strong keyspace gets
+// the number of voters that it had, if the cluster has enough servers.
+func (d *Description) Spec(ctx context.Context, c *bulk.Conn, name string) (client.KeyspaceSpec, error) {
+	spec := client.KeyspaceSpec{Name: name, Mode: d.Mode, Quota: d.Quota, OwnLog: d.OwnLog}
+	if d.Mode != client.StrongMode {
+		return spec, nil
+	}
+	members, err := c.Members(ctx)
+	servers := slices.DeleteFunc(members, func(m client.Member) bool {
+		return m.Status != client.MemberAlive || !slices.Contains(m.Roles, "server")
+	})
+	if d.Voters <= len(servers) && d.Voters%2 == 1 { // a format 1 backup taken during a membership change may have an even count
+		spec.Voters = d.Voters
+	}
+	return spec, err
+}
+
+func (d *Description) applySettings(ctx context.Context, t *bulk.Target, policy Policy) error {
+	have, want := t.Settings, d.Settings
+	if t.Strong != nil {
+		if d.History == "" {
+			return nil
+		}
+		info, err := t.Keyspace.Info(ctx)
+		if err != nil {
+			return err
+		}
+		have, want = info.Settings, client.KeyspaceSettings{History: d.History}
+	}
+	if policy == IfUnset && have != (client.KeyspaceSettings{}) {
+		return nil
+	}
+	change := difference(have, want)
+	if want.History == "" { // never turn on a history that an operator has turned off
+		change.History = nil
+	}
+	if change.Empty() {
+		return nil
+	}
+	return t.ChangeSettings(ctx, &change)
+}
+
+// difference returns the change that turns have into want. It matches the fields of the two types
+// by name, so it needs no edit for a new setting.
+func difference(have, want client.KeyspaceSettings) (change client.SettingsChange) {
+	from, to, out := reflect.ValueOf(have), reflect.ValueOf(&want).Elem(), reflect.ValueOf(&change).Elem()
+	for i := range to.NumField() {
+		if !to.Field(i).Equal(from.Field(i)) {
+			out.FieldByName(to.Type().Field(i).Name).Set(to.Field(i).Addr())
+		}
+	}
+	return change
+}
