@@ -187,7 +187,7 @@ func editError(err error) error {
 		return fmt.Errorf("%w: %w", client.ErrConflict, err)
 	case errors.Is(err, crdt.ErrNotCreated):
 		return fmt.Errorf("%w: %w", client.ErrNotFound, err)
-	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrWrongType):
+	case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrWrongType), errors.Is(err, client.ErrConflict):
 		return err
 	}
 	return fmt.Errorf("%w: %w", client.ErrBadRequest, err)

@@ -32,6 +32,7 @@ var fixedPlans = map[string]string{
 	"advice to move a Consul prefix back": "open servers=1 agents=1 workloads=consul-prefix remove/consul-prefix move-prefix:1+busy",
 	"a move back beside a failed replica": "open servers=1 agents=1 workloads=consul-prefix fault/cut+agent+overlap+long move-prefix",
 	"settings of a keyspace without keys": "open servers=1 agents=1 workloads=limits restore-keys/limits+overwrite+missing",
+	"a counter whose writer is cut off":   "open servers=1 agents=1 workloads=counters backup fault/cut:4+agent+overlap restore-keys/counters",
 	"repairs beside pushes and locks":     "open servers=1 agents=1 workloads=files,redis-locks undo/files restore-keys/redis-locks+overwrite",
 }
 

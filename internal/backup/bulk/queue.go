@@ -14,12 +14,13 @@ const maxBatchesInFlight = 8
 // A queue executes the writes of a [Merger] in batches, several at a time. Each key is in one batch,
 // so their order does not matter. Only the goroutine of the Merger calls its methods.
 type queue struct {
-	ctx     context.Context
-	merger  *Merger
-	store   repair.Store
-	batch   repair.Batch
-	running []*runningBatch // oldest first
-	err     error           // of the first batch that has failed
+	ctx      context.Context
+	merger   *Merger
+	store    repair.Store
+	batch    repair.Batch
+	counters *counters       // nil unless the keyspace can have deleted counters
+	running  []*runningBatch // oldest first
+	err      error           // of the first batch that has failed
 }
 
 type runningBatch struct {
@@ -31,16 +32,29 @@ func newQueue(ctx context.Context, m *Merger) *queue {
 	q := &queue{ctx: ctx, merger: m, store: &updates{merger: m}}
 	if m.Strong != nil {
 		q.store = strongStore{m.Target}
+	} else if !m.Absent {
+		q.counters = &counters{merger: m, plain: q.store}
 	}
 	return q
 }
 
 // add queues w. It returns the error of the first batch that has failed.
 func (q *queue) add(w *repair.Write) error {
-	if q.batch.Add(w) {
+	if q.counters != nil && q.counters.takes(w) {
+		if q.counters.batch.Add(w) {
+			q.writeCounters()
+		}
+	} else if q.batch.Add(w) {
 		q.start(q.batch.Take())
 	}
 	return q.err
+}
+
+// writeCounters executes the queued counters. Their batches must not overtake each other.
+func (q *queue) writeCounters() {
+	writes := q.counters.batch.Take()
+	err := repair.Apply(q.ctx, q.counters, writes, q.merger.replan)
+	q.finish(writes, err)
 }
 
 func (q *queue) start(writes []*repair.Write) {
@@ -58,8 +72,12 @@ func (q *queue) start(writes []*repair.Write) {
 func (q *queue) finishOldest() {
 	b := q.running[0]
 	q.running = q.running[1:]
-	q.err = cmp.Or(q.err, <-b.done)
-	for _, w := range b.writes {
+	q.finish(b.writes, <-b.done)
+}
+
+func (q *queue) finish(writes []*repair.Write, err error) {
+	q.err = cmp.Or(q.err, err)
+	for _, w := range writes {
 		if !w.Pending() {
 			q.merger.count(w)
 		}
@@ -71,6 +89,9 @@ func (q *queue) finishOldest() {
 func (q *queue) close(cause error) error {
 	if writes := q.batch.Take(); cause == nil && len(writes) > 0 {
 		q.start(writes)
+	}
+	if cause == nil && q.err == nil && q.counters != nil {
+		q.writeCounters()
 	}
 	for len(q.running) > 0 {
 		q.finishOldest()

@@ -64,7 +64,7 @@ func Apply(ctx context.Context, s Store, batch []*Write, replan func(*Write)) er
 		for i, ok := range applied {
 			switch w := batch[i]; {
 			case ok:
-				w.Applied = true
+				w.Applied = w.Action != "" // a store may skip a write itself
 			case replan == nil || attempt == maxAttempts:
 				w.Skip(undo.Changed)
 			default:

@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
@@ -21,7 +22,7 @@ const (
 	// so half a minute keeps the boundary as far from every schedule as possible.
 	Tolerance = 30 * time.Second
 	// KeySuffix follows the name of a lock in the key that records the job's last start.
-	KeySuffix = ".once-per"
+	KeySuffix = managed.LastStartSuffix
 	// recordLayout is the layout of the time in that key. Hosts of all versions must agree on both.
 	recordLayout = time.RFC3339Nano
 	// pollInterval is how often a host that waits for the lock checks whether the job has started.

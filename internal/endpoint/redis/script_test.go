@@ -287,3 +287,26 @@ func TestLenientScriptCatchesRefusal(t *testing.T) {
 		wantReply(t, r, "kept", "GET", "n")
 	})
 }
+
+// Repairs recognize a lock by its LockIndex, so a script that renews it with SET must keep that.
+func TestScriptRenewsLock(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Servers: 1})[0]
+		r := serveScripts(t, c, 1, m)[0]
+		wantReply(t, r, "OK", "SET", "lock", "owner", "NX", "PX", 30000)
+		for _, step := range []struct {
+			value  string
+			isLock bool
+		}{{"owner", true}, {"data", false}} {
+			wantReply(t, r, "OK", "EVAL", `return redis.call("SET", KEYS[1], ARGV[1], "PX", 30000)`, 1, "lock", step.value)
+			call := &client.StrongCall{Kind: client.CallTxn, Txn: &client.Txn{Then: []client.TxnOp{{Get: &client.TxnGet{Key: "lock"}}}}}
+			got, err := m.Client(nil).StrongCall(t.Context(), scriptKeyspace, call)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if e := got.Txn.Results[0].Entries[0]; (e.LockIndex != 0) != step.isLock {
+				t.Errorf("after SET of %q, the LockIndex is %d; want a lock: %v", step.value, e.LockIndex, step.isLock)
+			}
+		}
+	})
+}

@@ -20,6 +20,9 @@ const FilesPrefix = "~meshkv/files/"
 // FilesChunks follows the directory's name and its slash in the key of a chunk.
 const FilesChunks = "chunks/"
 
+// LastStartSuffix follows the name of a lock in the key of a [LastStart].
+const LastStartSuffix = ".once-per"
+
 // consulSemaphore is the value of Flags with which Consul's clients mark the keys of a semaphore.
 // The key that lists the holders has no lease session.
 const consulSemaphore = 0xe0f69a2baa414de0
@@ -39,6 +42,7 @@ const (
 	Fence     // the mark of a Consul prefix that is in an eventual keyspace
 	Push      // a push of "meshkv files", or a host's report
 	PushChunk // contents of pushed files, named by their hash
+	LastStart // the time at which a job of "meshkv lock --once-per" has last started
 )
 
 // An Entry is what [Classify] needs to know of a key in a strong keyspace.
@@ -62,6 +66,8 @@ func Classify(e Entry) Kind {
 		return Bound
 	case e.HasTTL && e.LockIndex != 0:
 		return SetNX
+	case strings.HasSuffix(e.Key, LastStartSuffix):
+		return LastStart
 	}
 	return Plain
 }
@@ -128,6 +134,7 @@ var rules = [...]struct {
 	// A host never goes back to an older push by itself, so removing a push would split the fleet.
 	Push:      {[...]sources{Create: always, Overwrite: never, Delete: never}, undo.Pushed},
 	PushChunk: {[...]sources{Create: always, Overwrite: always, Delete: never}, undo.Pushed},
+	LastStart: {[...]sources{Create: always, Overwrite: never, Delete: never}, undo.Started},
 }
 
 // Obstacle says why the repair r must not take an action on a record, or returns "" if it may. k is

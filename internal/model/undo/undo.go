@@ -33,7 +33,25 @@ type Request struct {
 	// Fences are the prefixes of a strong keyspace that are or were in an eventual keyspace.
 	Fences [][]byte `json:"fences,omitempty"`
 
+	// Counters, if not nil, replaces the selection. A restore or an import has the node give these keys
+	// their values, because only the history knows the running totals that a delete has removed.
+	Counters *Counters `json:"counters,omitempty"`
+
 	Write Write `json:"write,omitzero"`
+}
+
+// Counters are the counters of a file that differ from those in the keyspace. The keys must ascend, also
+// from each page to the next.
+type Counters struct {
+	Values      []Counter `json:"values,omitempty"`
+	OnlyMissing bool      `json:"only_missing,omitempty"` // skip the keys that exist
+}
+
+// A Counter is the wanted value of a key.
+type Counter struct {
+	Key      []byte `json:"key"`
+	N        int64  `json:"n"`
+	Deadline int64  `json:"deadline,omitempty"` // in Unix milliseconds; 0 means never
 }
 
 // Write holds the options of client.OpUndo.
@@ -79,6 +97,7 @@ const (
 	Overflow  Reason = "the counter overflows"
 	Fenced    Reason = "its Consul prefix is or was in an eventual keyspace"
 	Pushed    Reason = "a record of 'meshkv files'; if a push is bad, use 'meshkv files rollback'"
+	Started   Reason = "the last start of a --once-per job, which would run again; to allow that, delete the key"
 	MissingNX Reason = "written by SET NX with a TTL, so it may be a lock; --nx-keys restores it"
 )
 

@@ -3,7 +3,6 @@ package history
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -12,7 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/managed"
@@ -50,8 +49,7 @@ type undoer struct {
 
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
-	revert.Plan
-	key    string
+	repair.Write
 	strong strongKey
 }
 
@@ -79,11 +77,14 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if err := u.pin(ctx); err != nil {
 		return err
 	}
+	if u.request.Counters != nil {
+		return u.setCounters(ctx, writes)
+	}
 	if err := u.plan(ctx, writes); err != nil {
 		return err
 	}
 	if writes {
-		err = u.execute(ctx)
+		err = u.execute(u.withOwnName(ctx), nil)
 	}
 	u.list(writes)
 	return err
@@ -134,7 +135,7 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 		}
 		k, selected := u.planKey(t)
 		switch {
-		case writes && u.request.Write.Deletes && !u.frees(&k):
+		case writes && u.request.Write.Deletes && !u.frees(&k.Write):
 		case k.Action != "" || k.Skipped != "":
 			u.keys, u.bytes = append(u.keys, k), u.bytes+k.size()
 		case selected && !countsAll, countsAll && k.Exists:
@@ -152,8 +153,8 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 
 // planKey also reports whether the key has a selected change.
 func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
-	repair := managed.Repair{Source: managed.History, NXKeys: u.request.NXKeys}
-	k.key, k.strong.repair = t.Key, repair
+	source := managed.Repair{Source: managed.History, NXKeys: u.request.NXKeys}
+	k.Key, k.strong.repair = t.Key, source
 	convert := func(cells []*crdt.Cell) []*crdt.Cell { return cells }
 	if u.space != nil {
 		convert = k.strong.convert
@@ -183,20 +184,15 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 	if restored && k.Skipped == undo.Unknown {
 		k.Skipped = undo.Restored
 	}
-	if len(live) > 0 {
-		k.strong.mod = live[0].Dot.Seq
+	if u.space != nil {
+		k.completeStrong(live, u.request.Fences)
+	} else {
+		k.Owner = managed.ClassifyEventual(k.Key)
+		k.WantOwner = k.Owner
 	}
-	var obstacle undo.Reason
-	switch unexpired := k.Want.Deadline > u.Now.UnixMilli(); {
-	case k.Action != "" && u.space != nil:
-		obstacle = k.strongObstacle(u.request.Fences)
-	case k.Action != "":
-		obstacle = managed.ClassifyEventual(k.key).Obstacle(repair, managed.ActionOf(k.Exists, k.Action == undo.Put))
-	case k.Skipped == undo.Bound && !k.Exists && unexpired: // the table may have more specific advice
-		obstacle = k.strong.kindOf(k.Want).Obstacle(repair, managed.Create)
-	}
-	if obstacle != "" {
-		k.Action, k.Skipped = "", obstacle
+	k.Protect(source)
+	if k.Skipped == undo.Bound && !k.Exists && k.Want.Deadline > u.Now.UnixMilli() { // the table may have more specific advice
+		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
 	return k, selected
 }
@@ -234,84 +230,19 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 // mayRestore reports whether s may be part of the restore of a removed keyspace.
 func (u *undoer) mayRestore(s *undolog.Step) bool { return u.spansRemoval && len(s.Removed) == 0 }
 
-// frees reports whether a full node accepts the write of k.
-func (u *undoer) frees(k *plannedKey) bool {
-	return k.Action == undo.Delete || k.Action == undo.Put && u.space == nil && !k.Edit.Grows()
-}
-
 // size estimates how many bytes k takes in a page.
 func (k *plannedKey) size() int {
-	n := 3*itemBytes + 2*len(k.key)
+	n := 3*itemBytes + 2*len(k.Key)
 	for _, c := range slices.Concat(k.Have.Parts, k.Want.Parts) {
 		n += len(c.Path) + len(c.Value)
 	}
 	return n
 }
 
-// execute writes u.keys. If a write is refused after others have succeeded, the page ends there, so
-// that the client learns what was done. The next page then returns the error.
-func (u *undoer) execute(ctx context.Context) error {
-	by := author.Of(ctx)
-	by.Client = strings.TrimPrefix(by.Client+"+undo-"+u.request.Write.ID, "+")
-	ctx, u.result.Client = author.With(ctx, by), by.Client
-	write := u.writeEventual
-	if u.space != nil {
-		write = u.writeStrong
-	}
-	var pending []*plannedKey
-	for i := range u.keys {
-		if u.keys[i].Action != "" {
-			pending = append(pending, &u.keys[i])
-		}
-	}
-	written := 0
-	for written < len(pending) {
-		batch := nextBatch(pending[written:])
-		var applied []bool
-		var err error
-		if slices.ContainsFunc(batch, func(k *plannedKey) bool { return !u.frees(k) }) {
-			err = u.keeper.cfg.CheckCapacity()
-		}
-		if err == nil {
-			applied, err = write(ctx, batch)
-		}
-		for i, ok := range applied {
-			if !ok {
-				batch[i].Action, batch[i].Skipped = "", undo.Changed
-			}
-		}
-		if written += len(applied); err == nil {
-			continue
-		} else if written == 0 || written == len(pending) || errors.Is(err, client.ErrUnknownOutcome) {
-			return err
-		}
-		next := pending[written].key
-		u.keys = slices.DeleteFunc(u.keys, func(k plannedKey) bool { return k.key >= next })
-		u.continueAt(cursor{Key: next})
-		break
-	}
-	if written > 0 && u.space == nil && !u.request.Write.NoWait {
-		u.awaitReplicas(ctx)
-	}
-	return nil
-}
-
-// nextBatch returns the first keys, as many as make a write of moderate size.
-func nextBatch(keys []*plannedKey) []*plannedKey {
-	const maxKeys, maxBytes = 500, 256 << 10
-	bytes := 0
-	for i, k := range keys {
-		if bytes += k.size(); i == maxKeys || i > 0 && bytes > maxBytes {
-			return keys[:i]
-		}
-	}
-	return keys
-}
-
 // list adds u.keys to the result.
 func (u *undoer) list(executed bool) {
 	for _, k := range u.keys {
-		listed := undo.Key{Key: k.key, Action: k.Action, Current: describeValue(k.Have), Then: describeValue(k.Want)}
+		listed := undo.Key{Key: k.Key, Action: k.Action, Current: describeValue(k.Have), Then: describeValue(k.Want)}
 		if k.Action != "" {
 			if !executed && k.Have.Kind == crdt.KindRegister && k.Want.Kind == crdt.KindRegister {
 				if have, want := k.Have.Parts[0].Value, k.Want.Parts[0].Value; display.Truncated(have) || display.Truncated(want) {
@@ -322,7 +253,7 @@ func (u *undoer) list(executed bool) {
 		}
 		// The pass for the deletes leaves the skipped keys to the second pass, which sees them again.
 		if k.Skipped != "" && !(executed && u.request.Write.Deletes) {
-			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
+			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
 		}
 	}
 	if u.space == nil {

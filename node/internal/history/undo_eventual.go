@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/model/revert"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
 const (
@@ -16,16 +18,23 @@ const (
 	maxProbes      = 64 // in flight
 )
 
-// writeEventual returns for each of the first keys whether it was still as planned.
-func (u *undoer) writeEventual(ctx context.Context, keys []*plannedKey) (applied []bool, err error) {
-	if err := u.keeper.cfg.Replicas.ClaimWrites(ctx, u.replica); err != nil {
+// An eventualStore is the repair.Store of the replica whose history an undoer reads.
+type eventualStore struct {
+	replicas *replicas.Set
+	replica  *replicas.Replica
+	override bool // as in client.UpdateOptions
+}
+
+// Apply implements repair.Store.
+func (s eventualStore) Apply(ctx context.Context, batch []*repair.Write) (applied []bool, err error) {
+	if err := s.replicas.ClaimWrites(ctx, s.replica); err != nil {
 		return nil, err
 	}
-	edits := make([]*revert.Edit, len(keys))
-	for i, k := range keys {
-		edits[i] = &k.Edit
+	edits := make([]*revert.Edit, len(batch))
+	for i, w := range batch {
+		edits[i] = &w.Edit
 	}
-	return u.replica.Keyspace.Undo().Revert(ctx, edits, u.request.Write.Override)
+	return s.replica.Keyspace.Undo().Revert(ctx, edits, s.override)
 }
 
 // awaitReplicas waits until the other replicas have the writes. If one does not acknowledge them,

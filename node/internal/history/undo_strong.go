@@ -1,16 +1,14 @@
 package history
 
 import (
-	"cmp"
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/program"
@@ -20,8 +18,7 @@ import (
 
 // A strongKey holds what the planner does not know about a key of a strong keyspace.
 type strongKey struct {
-	mod       uint64 // the revision of the live entry, or 0
-	lockIndex uint64 // the highest that the key has had; a lower one would be given to a second holder
+	lockIndex uint64 // the highest that the key has had
 	repair    managed.Repair
 
 	// kinds holds the kind that each value has had while it had a TTL, by the value's hash, unless that
@@ -41,10 +38,10 @@ func (s *strongKey) convert(cells []*crdt.Cell) []*crdt.Cell {
 		}
 		e, plain := entryOf(c), *c
 		// The revision orders the entries, whatever the clocks were.
-		plain.Path, plain.HLC = strconv.FormatUint(e.Flags, 10), 0
+		plain.Path, plain.HLC = repair.FlagsPath(e.Flags), 0
 		s.lockIndex = max(s.lockIndex, e.LockIndex)
 		kind := managed.Classify(managed.Entry{Key: c.Key, Bound: e.Lease != 0, HasTTL: e.Expires != 0, Flags: e.Flags, LockIndex: e.LockIndex})
-		if kind != managed.Fence && kind.Obstacle(s.repair, managed.Create) != "" { // strongObstacle reports a fence
+		if kind != managed.Fence && kind.Obstacle(s.repair, managed.Create) != "" { // completeStrong reports a fence
 			plain.Flags = crdt.FlagEphemeral
 		}
 		if kind != managed.Plain && e.Expires != 0 {
@@ -64,35 +61,6 @@ func (s *strongKey) kindOf(v revert.Value) managed.Kind {
 		return managed.Plain
 	}
 	return s.kinds[xxhash.Sum64(v.Parts[0].Value)]
-}
-
-// writeStrong returns for each key whether it was still as planned. Each step has its own
-// condition, so a key that has changed does not stop the others.
-func (u *undoer) writeStrong(ctx context.Context, keys []*plannedKey) (applied []bool, err error) {
-	steps := make([]program.Step, len(keys))
-	for i, k := range keys {
-		s := &steps[i]
-		if *s = (program.Step{Op: program.OpDelete, Key: k.key, If: program.IfMod, Mod: k.strong.mod}); k.Action == undo.Delete {
-			continue
-		}
-		want := k.Want.Parts[0]
-		s.Op, s.Value = program.OpSet, want.Value
-		s.Flags, _ = strconv.ParseUint(want.Path, 10, 64) // see convert
-		if k.Want.Deadline != 0 {
-			s.Expiry = program.Expiry{Kind: program.At, Millis: k.Want.Deadline}
-		}
-		if k.Want.Deadline == 0 || k.strong.kindOf(k.Want) == managed.SetNX {
-			s.LockIndex = k.strong.lockIndex
-		}
-	}
-	done, err := u.space.Call(ctx, &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: steps}})
-	if err != nil {
-		return nil, err
-	}
-	for _, r := range done.Outcome.Results {
-		applied = append(applied, r.Status == program.OK)
-	}
-	return applied, nil
 }
 
 // fences returns the prefixes that overlap the call's, and have been in an eventual keyspace at any
@@ -119,13 +87,20 @@ func (u *undoer) fences(ctx context.Context) (prefixes [][]byte, err error) {
 	return prefixes, err
 }
 
-// strongObstacle says why a strong key must not be written, although the planner would. It returns ""
-// if there is no reason. fences comes from the client, so a fence itself is recognized without it.
-func (k *plannedKey) strongObstacle(fences [][]byte) undo.Reason {
-	_, isFence := program.FencedPrefix(k.key, k.strong.lockIndex)
-	if isFence || slices.ContainsFunc(fences, func(prefix []byte) bool { return strings.HasPrefix(k.key, string(prefix)) }) {
-		return undo.Fenced
+// completeStrong adds to k what the planner does not know about a strong key, whose converted entry is
+// live. fences comes from the client, so a fence itself is recognized without it.
+func (k *plannedKey) completeStrong(live []*crdt.Cell, fences [][]byte) {
+	k.Owner, k.WantOwner = k.strong.kindOf(k.Have), k.strong.kindOf(k.Want)
+	if named := managed.Classify(managed.Entry{Key: k.Key}); named != managed.Plain {
+		k.Owner, k.WantOwner = named, named
 	}
-	action := managed.ActionOf(k.Exists, k.Action == undo.Put)
-	return cmp.Or(k.strong.kindOf(k.Have).Obstacle(k.strong.repair, action), k.strong.kindOf(k.Want).Obstacle(k.strong.repair, action))
+	k.Entry.LockIndex = k.strong.lockIndex
+	if len(live) > 0 {
+		k.Entry.Mod = live[0].Dot.Seq
+	}
+	_, isFence := program.FencedPrefix(k.Key, k.strong.lockIndex)
+	fenced := slices.ContainsFunc(fences, func(prefix []byte) bool { return strings.HasPrefix(k.Key, string(prefix)) })
+	if k.Action != "" && (isFence || fenced) {
+		k.Skip(undo.Fenced)
+	}
 }

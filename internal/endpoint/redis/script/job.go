@@ -157,6 +157,9 @@ func (e execution) command(ctx context.Context, args [][]byte, readOnly bool) (r
 		spans[i] = span{step.Key, step.End}
 	}
 	e.snapshot.load(spans...)
+	for i := range p.Steps {
+		rediscmd.KeepLockMark(&p.Steps[i], e.buffer)
+	}
 	outcome, err := e.buffer.Run(p)
 	switch {
 	case e.snapshot.err != nil:

@@ -1,0 +1,248 @@
+package backuptest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// A hookedCaller calls hook before each write of keys, and fails the write if hook returns an error.
+type hookedCaller struct {
+	client.Caller
+	hook func() error
+}
+
+func (c hookedCaller) Call(ctx context.Context, call *client.Call) (client.Reply, error) {
+	if call.Op == client.OpUpdate || call.Op == client.OpUndo || call.Op == client.OpStrong && call.Changes() {
+		if err := c.hook(); err != nil {
+			return client.Reply{}, err
+		}
+	}
+	return c.Caller.Call(ctx, call)
+}
+
+// beforeFirstWrite returns a hook that runs f once.
+func beforeFirstWrite(f func()) func() error {
+	once := sync.OnceFunc(f)
+	return func() error {
+		once()
+		return nil
+	}
+}
+
+func noHook() error { return nil }
+
+// A saved is a backup of the keyspace "ks".
+type saved struct {
+	t    *testing.T
+	file []byte
+}
+
+func save(t *testing.T, m *nodetest.Machine) saved {
+	t.Helper()
+	var file bytes.Buffer
+	if _, err := m.Node.Backup(t.Context(), &file, nil); err != nil {
+		t.Fatal(err)
+	}
+	return saved{t, file.Bytes()}
+}
+
+// restore returns the report of the keyspace, and the messages.
+func (s saved) restore(m *nodetest.Machine, o backup.RestoreOptions, hook func() error) (backup.KeyspaceReport, string, error) {
+	o.Keyspaces = []string{"ks"}
+	r, err := backup.OpenRestore(bulk.Input{Reader: bytes.NewReader(s.file)}, o)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer r.Close()
+	var messages strings.Builder
+	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{m.Client(nil), hook}, Reporter: bulk.Reporter{Messages: &messages}})
+	if err != nil {
+		return backup.KeyspaceReport{}, messages.String(), err
+	}
+	return report.Keyspaces[0], messages.String(), nil
+}
+
+func update(t *testing.T, m *nodetest.Machine, changes ...client.Change) {
+	if _, err := client.NewKeyspace(m.Node.API(), "ks").Update(t.Context(), changes, nil); err != nil {
+		t.Error(err)
+	}
+}
+
+func run(t *testing.T, m *nodetest.Machine, steps ...program.Step) {
+	call := &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: steps}}
+	if _, err := m.Node.API().Call(t.Context(), &client.Call{Op: client.OpStrong, Keyspace: "ks", Strong: call}); err != nil {
+		t.Error(err)
+	}
+}
+
+func wantValues(t *testing.T, m *nodetest.Machine, want string) {
+	t.Helper()
+	var got []string
+	for e, err := range client.NewKeyspace(m.Node.API(), "ks").List(t.Context(), "", nil) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, e.Key+"="+string(e.Value))
+	}
+	if got := strings.Join(got, " "); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestRestoreKeepsKeysThatAreCreatedMeanwhile(t *testing.T) {
+	for _, strong := range []bool{false, true} {
+		t.Run(fmt.Sprint("strong=", strong), func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				m := cluster.Form(nodetest.Shape{Servers: 1})[0]
+				if strong {
+					cluster.CreateStrong("ks", 1)
+				}
+				ks := client.NewKeyspace(m.Node.API(), "ks")
+				for _, key := range []string{"a", "b", "c"} {
+					if _, err := ks.Put(t.Context(), key, []byte("saved"), nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+				file := save(t, m)
+				for _, key := range []string{"a", "b", "c"} {
+					if _, err := ks.Delete(t.Context(), key, nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+				r, _, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsMissing}, beforeFirstWrite(func() {
+					if _, err := ks.Put(t.Context(), "b", []byte("new"), nil); err != nil {
+						t.Error(err)
+					}
+				}))
+				if err != nil || r.Put != 2 || r.Kept != 1 {
+					t.Errorf("got %+v and %v, want 2 keys put and 1 kept", r, err)
+				}
+				wantValues(t, m, "a=saved b=new c=saved")
+			})
+		})
+	}
+}
+
+// A restore spares a lock that is acquired after its listing, or has lost its mark in a renewal. It
+// still overwrites a plain key that changes after the listing.
+func TestRestoreKeepsLocksThatTheListingMisses(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Form(nodetest.Shape{Servers: 1})[0]
+		cluster.CreateStrong("ks", 1)
+		set := func(key, value string, lockIndex uint64) program.Step {
+			return program.Step{Op: program.OpSet, Key: key, Value: []byte(value), LockIndex: lockIndex, Expiry: program.Expiry{Kind: program.After, Millis: 600_000}}
+		}
+		run(t, m, set("late", "first", 1), set("plain", "saved", 0))
+		file := save(t, m)
+		run(t, m, program.Step{Op: program.OpDelete, Key: "late"}, set("plain", "bad", 0), set("renewed", "second", 1))
+		run(t, m, set("renewed", "second", 0))
+		_, messages, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsBackup, Exact: true, NoEpoch: true}, beforeFirstWrite(func() {
+			run(t, m, set("late", "second", 1), set("plain", "worse", 0))
+		}))
+		if err != nil || !strings.Contains(messages, `skipped "late": a lock`) || !strings.Contains(messages, `skipped "renewed": a lock`) {
+			t.Errorf("got %v and the messages %q, want both locks listed", err, messages)
+		}
+		wantValues(t, m, "late=second plain=saved renewed=second")
+	})
+}
+
+// A set that takes several updates is completed by the next run, although its key exists by then.
+func TestInterruptedRestoreOfLargeSet(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const size = 3*client.MaxUpdateChanges + 2
+		m := cluster.Form(nodetest.Shape{Agents: 1})[0]
+		for i := range size {
+			update(t, m, client.Change{Verb: client.VerbSetAdd, Key: "set", Path: []string{fmt.Sprint(i)}})
+		}
+		file := save(t, m)
+		for i := range size {
+			update(t, m, client.Change{Verb: client.VerbSetRemove, Key: "set", Path: []string{fmt.Sprint(i)}})
+		}
+		missing, writes := backup.RestoreOptions{Wins: backup.WinsMissing}, 0
+		_, _, err := file.restore(m, missing, func() error {
+			if writes++; writes > 2 {
+				return client.ErrUnavailable
+			}
+			return nil
+		})
+		if !errors.Is(err, client.ErrUnavailable) {
+			t.Fatalf("got %v, want the interruption", err)
+		}
+		wantLen := func(want int) {
+			t.Helper()
+			if _, _, err := file.restore(m, missing, noHook); err != nil {
+				t.Fatal(err)
+			}
+			if v, err := client.NewKeyspace(m.Node.API(), "ks").View(t.Context(), "set", nil); err != nil || v.Len != want {
+				t.Errorf("the set has %d elements (%v), want %d", v.Len, err, want)
+			}
+		}
+		wantLen(size)
+		update(t, m, client.Change{Verb: client.VerbSetRemove, Key: "set", Path: []string{"999"}}) // the last in byte order
+		wantLen(size - 1)
+	})
+}
+
+// A restore counts nothing twice, although a writer has missed the delete, or both sides of a partition restore.
+func TestRestoreOfCountersInPartition(t *testing.T) {
+	const counters = client.MaxUpdateChanges + 1 // several batches
+	for name, c := range map[string]struct {
+		mistake  client.Change
+		bothRuns bool
+	}{
+		"deleted":               {mistake: client.Change{Verb: client.VerbDelete}},
+		"too high, both repair": {mistake: client.Change{Verb: client.VerbCounterAdd, N: 5000}, bothRuns: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				machines := cluster.Form(nodetest.Shape{Agents: 2})
+				a, b := machines[0], machines[1]
+				key := func(i int) string { return fmt.Sprintf("n%04d", i) }
+				each := func(m *nodetest.Machine, change client.Change) {
+					for i := range counters {
+						change.Key = key(i)
+						update(t, m, change)
+					}
+				}
+				each(b, client.Change{Verb: client.VerbCounterAdd, N: 100})
+				nodetest.AwaitConverged(t, "ks", a, b)
+				nodetest.Settle(5 * time.Second)
+				file, repairers := save(t, a), machines[:1]
+				if c.bothRuns {
+					each(a, c.mistake)
+					nodetest.AwaitConverged(t, "ks", a, b)
+					repairers = machines
+				}
+				cluster.Net.Isolate(b.Name())
+				if !c.bothRuns {
+					each(a, c.mistake)
+				}
+				for _, m := range repairers {
+					if r, _, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsBackup}, noHook); err != nil || r.Put != counters {
+						t.Fatalf("got %+v and %v, want %d keys put", r, err, counters)
+					}
+				}
+				each(b, client.Change{Verb: client.VerbCounterAdd, N: 1})
+				cluster.Net.Heal()
+				nodetest.AwaitConverged(t, "ks", a, b)
+				for i := range counters {
+					if v, err := client.NewKeyspace(a.Node.API(), "ks").View(t.Context(), key(i), nil); err != nil || v.Number != 101 {
+						t.Fatalf("%s is %d (%v), want 101", key(i), v.Number, err)
+					}
+				}
+			})
+		})
+	}
+}

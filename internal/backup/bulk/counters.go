@@ -1,0 +1,116 @@
+package bulk
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/backup/repair"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// counters is the repair.Store for the counters of a file. A node that has missed the deletion of a
+// counter brings its whole running total back, so adding the saved value would count it twice. Only
+// the history has the deleted totals, so a node that keeps it plans and writes the counters.
+type counters struct {
+	merger *Merger
+	plain  repair.Store // takes the counters if no history is available
+	batch  repair.Batch
+
+	opened bool
+	next   *client.PastOptions // for the next batch; nil if no history is available
+}
+
+func (s *counters) takes(w *repair.Write) bool {
+	return w.Want.Kind == crdt.KindCounter && (!s.opened || s.next != nil)
+}
+
+// Apply implements repair.Store.
+func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []bool, err error) {
+	if !s.opened {
+		if err := s.open(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if s.next == nil {
+		return s.plain.Apply(ctx, batch)
+	}
+	request := s.next.Undo
+	request.Counters = &undo.Counters{OnlyMissing: s.merger.OnlyMissing}
+	for _, w := range batch {
+		request.Counters.Values = append(request.Counters.Values, undo.Counter{Key: []byte(w.Key), N: w.Want.Number, Deadline: w.Want.Deadline})
+	}
+	var page client.Past
+	err = retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() (err error) {
+		page, err = s.call(ctx, client.OpUndo, s.next)
+		return err
+	})
+	if errors.Is(err, client.ErrDenied) { // the call needs permission for the whole prefix
+		s.next = nil
+		s.warn(ctx)
+		return s.plain.Apply(ctx, batch)
+	} else if err != nil {
+		return nil, err
+	}
+	if page.Gap != "" {
+		s.warn(ctx)
+	}
+	s.next.Cursor, request.Write.NoWait = page.Next, request.Write.NoWait || page.Undo.Unconfirmed
+	listed := make(map[string]undo.Key, len(batch))
+	for _, k := range page.Undo.Keys {
+		listed[k.Key] = k
+	}
+	for _, w := range batch {
+		if k := listed[w.Key]; k.Action != undo.Put { // the node has already planned it again
+			w.Skip(k.Reason)
+		}
+	}
+	return slices.Repeat([]bool{true}, len(batch)), nil
+}
+
+// open selects the node whose history is read.
+func (s *counters) open(ctx context.Context) error {
+	s.opened = true
+	all := client.Moment{At: time.UnixMilli(1)}
+	page, err := s.call(ctx, client.OpPlanUndo, &client.PastOptions{Moment: all, Undo: &undo.Request{Counters: new(undo.Counters)}})
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil: // the history is off, no keeper answers, or it runs version 0.5 or earlier
+		s.warn(ctx)
+		return nil
+	}
+	all.Node = page.Node
+	s.next = &client.PastOptions{Moment: all, Undo: &page.Undo.Request}
+	s.next.Undo.Write = undo.Write{ID: "counters", Override: s.merger.Override}
+	return nil
+}
+
+func (s *counters) call(ctx context.Context, op client.Operation, o *client.PastOptions) (client.Past, error) {
+	m := s.merger
+	return reply.Document[client.Past](m.Conn.Call(ctx, &client.Call{Op: op, Keyspace: m.Name(), Key: m.Prefix, Past: o}))
+}
+
+// warn names the members that may count twice, because the counters are written without the history.
+func (s *counters) warn(ctx context.Context) {
+	members, err := s.merger.Conn.Members(ctx)
+	if err != nil {
+		return // the write that follows reports the cause
+	}
+	var away []string
+	for _, m := range members {
+		if m.Status != client.MemberAlive && m.Status != client.MemberLeft {
+			away = append(away, display.Printable(m.Name))
+		}
+	}
+	if len(away) > 0 {
+		s.merger.Conn.Notef("warning: %s: no history is available, so a deleted counter will be too high if %s has added to it while unreachable; "+
+			"to correct that, repeat the command with the file winning once all nodes are back", s.merger.Name(), strings.Join(away, " or "))
+	}
+}

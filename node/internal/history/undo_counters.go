@@ -1,0 +1,111 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/backup/repair"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/model/managed"
+	"github.com/meshkv/meshkv/internal/model/revert"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// setCounters answers a request with undo.Counters. The result lists each key that it has written or
+// skipped. A plan only selects the node.
+func (u *undoer) setCounters(ctx context.Context, writes bool) error {
+	counters := u.request.Counters
+	u.request.Counters = &undo.Counters{} // the result need not repeat them
+	if !writes {
+		return nil
+	}
+	wanted, err := u.checkCounters(counters.Values)
+	if err != nil {
+		return err
+	}
+	totals, err := u.deletedTotals(ctx, counters.Values)
+	if err != nil {
+		return err
+	}
+	plan := func(w *repair.Write) {
+		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), totals[w.Key], u.Now.UnixMilli())
+		w.Owner = managed.ClassifyEventual(w.Key)
+		w.Protect(managed.Repair{Source: managed.File})
+		if counters.OnlyMissing && w.Exists {
+			w.Skip("")
+		}
+	}
+	u.keys = make([]plannedKey, len(counters.Values))
+	for i, c := range counters.Values {
+		u.keys[i].Key = string(c.Key)
+		plan(&u.keys[i].Write)
+	}
+	err = u.execute(ctx, plan)
+	u.list(true)
+	return err
+}
+
+// checkCounters returns the counters by key. The caller has permissions only for the call's prefix.
+func (u *undoer) checkCounters(values []undo.Counter) (map[string]undo.Counter, error) {
+	if u.space != nil {
+		return nil, client.ErrTypes(u.call.Keyspace)
+	}
+	byKey, last := make(map[string]undo.Counter, len(values)), ""
+	for _, c := range values {
+		key := string(c.Key)
+		if err := client.CheckKey(key); err != nil {
+			return nil, err
+		}
+		if key <= last || !strings.HasPrefix(key, u.call.Key) || u.request.OneKey {
+			return nil, fmt.Errorf("%w: the counters must be sorted, and have the call's prefix", client.ErrBadRequest)
+		}
+		byKey[key], last = c, key
+	}
+	return byKey, nil
+}
+
+// historyDone in cursor.Skip means that the history has no further keys for the counters of a file.
+const historyDone = 1
+
+// deletedTotals returns the result of revert.DeletedTotals for each of the sorted counters that the
+// history knows, and sets the cursor for the next counters. If reading the history takes half of the
+// call's time, it gives up for this and all later pages, and reports a gap.
+func (u *undoer) deletedTotals(ctx context.Context, rest []undo.Counter) (map[string][]*crdt.Cell, error) {
+	if u.start.Skip == historyDone {
+		u.continueAt(u.start)
+		return nil, nil
+	}
+	scan := ctx
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		scan, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	totals := make(map[string][]*crdt.Cell)
+	next, _, err := u.log.Keys(scan, u.query, u.start.Key, true, u.source, func(t *undolog.Timeline) (bool, error) {
+		for len(rest) > 0 && string(rest[0].Key) < t.Key {
+			rest = rest[1:]
+		}
+		if len(rest) > 0 && string(rest[0].Key) == t.Key {
+			totals[t.Key] = revert.DeletedTotals(t.Cells(), func(yield func(revert.Step) bool) {
+				for s, ok := t.Back(); ok && yield(revert.Step{AtMs: s.AtMs, Removed: s.Removed, Added: s.Added}); s, ok = t.Back() {
+				}
+			})
+		}
+		return len(rest) > 0, nil
+	})
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		u.Gap, next, err = "at node "+u.Node+", reading the history has taken too long", "", nil
+	}
+	if next == "" {
+		u.continueAt(cursor{Skip: historyDone})
+	} else {
+		u.continueAt(cursor{Key: next})
+	}
+	return totals, err
+}
