@@ -21,6 +21,48 @@ type Erasure struct {
 	// Compacted is the oldest revision of a strong keyspace that the erasure has left readable.
 	Compacted uint64        `json:"compacted,omitempty"`
 	Nodes     []ErasureNode `json:"nodes"` // sorted by name
+	// Removed is true if the keyspace is one that was removed. Another may have its name by now.
+	Removed bool `json:"removed,omitempty" msgpack:",omitempty"`
+	// Copies lists the other places that may have the same values. The erasure leaves them alone.
+	// Nodes before version 0.6 list none.
+	Copies []ErasureCopy `json:"copies,omitempty" msgpack:",omitempty"`
+}
+
+// An ErasureCopy is a key or a keyspace that may have values which an [Erasure] has erased elsewhere.
+// It needs an erasure of its own.
+type ErasureCopy struct {
+	Keyspace string
+	Key      string // empty for all keys
+	Reason   CopyReason
+	// Current is true if an erased value may be a current value there, which must be deleted first.
+	// Frozen is true if that deletion requires [UpdateOptions.Override].
+	Current, Frozen bool
+}
+
+// A CopyReason says why an [ErasureCopy] may have the values.
+type CopyReason string
+
+// The reasons of an [ErasureCopy].
+const (
+	CopyConsulPrefix CopyReason = "consul_prefix" // a prefix of Consul's keys has moved between the two keyspaces
+	CopyRestored     CopyReason = "restored"      // one keyspace was restored from the other
+	CopyShadowed     CopyReason = "shadowed"      // an eventual and a strong keyspace have the same name; see EventualSuffix
+	CopyRemoved      CopyReason = "removed"       // a removed keyspace can still be restored; see Client.EraseRemoved
+)
+
+// MarshalJSON encodes c in the format of the CLI.
+func (c ErasureCopy) MarshalJSON() ([]byte, error) {
+	var key keyJSON
+	if c.Key != "" {
+		key = keyOf(c.Key)
+	}
+	return marshalPlain(struct {
+		Keyspace string `json:"keyspace"`
+		keyJSON
+		Reason  CopyReason `json:"reason"`
+		Current bool       `json:"current,omitempty"`
+		Frozen  bool       `json:"frozen,omitempty"`
+	}{c.Keyspace, key, c.Reason, c.Current, c.Frozen})
 }
 
 // Done reports whether every member has erased the values.
@@ -62,6 +104,13 @@ func (c *Client) Erase(ctx context.Context, keyspace, key string) (Erasure, erro
 // [Client.Erase] does. The keyspace may have been removed already.
 func (c *Client) EraseKeyspace(ctx context.Context, keyspace string) (Erasure, error) {
 	return documentOf[Erasure](c.Call(ctx, &Call{Op: OpEraseKeyspace, Keyspace: keyspace}))
+}
+
+// EraseRemoved erases the removed keyspaces that have had this name, so that they cannot be restored.
+// Unlike [Client.EraseKeyspace], it keeps the keyspace that has the name now. It returns ErrNotFound if
+// no such keyspace can be restored.
+func (c *Client) EraseRemoved(ctx context.Context, keyspace string) (Erasure, error) {
+	return documentOf[Erasure](c.Call(ctx, &Call{Op: OpEraseRemoved, Keyspace: keyspace}))
 }
 
 // Erasure asks all members about the latest erasure of a key or, if key is empty, of the whole

@@ -91,6 +91,9 @@ const (
 
 	OpAttest   Operation = 160 // signs Call.Key with the node's key; returns a trust.Attestation as JSON, in a []byte
 	OpVerifier Operation = 161 // describes what the node trusts, unless that has the version Call.Key; returns JSON in a []byte
+
+	OpEraseRemoved Operation = 170 // executes Client.EraseRemoved for Call.Keyspace; returns an Erasure
+	OpRecordCopy   Operation = 171 // records that Call.Keyspace is restored from the keyspace Call.Key, so that erasures name it; see Erasure.Copies
 )
 
 // operations describes every operation; package op explains the columns. A new operation
@@ -158,6 +161,8 @@ var operations = [256]row{
 	// Erasing, and removed keyspaces.
 	OpErase:            {"erase", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
 	OpEraseKeyspace:    {"erase keyspace", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
+	OpEraseRemoved:     {"erase removed", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
+	OpRecordCopy:       {"record copy", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, noResult, "admin", 0},
 	OpErasure:          {"erasure", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
 	OpRemovedKeyspaces: {"removed keyspaces", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[[]RemovedKeyspace](), "admin", 0},
 	OpReadRemoved:      {"read removed", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, rawBytes, "admin", op.Relayable},

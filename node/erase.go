@@ -30,6 +30,8 @@ func (n *Node) newEraser() *erasure.Eraser {
 		Directory: n.directory,
 		Forwarder: n.forward,
 		History:   n.history,
+		Router:    n.router,
+		IsRemoved: n.isRemoved,
 		Now:       n.cfg.now,
 		Logger:    n.log,
 	})
@@ -109,15 +111,10 @@ func (n *Node) EraseKeyspace(ctx context.Context, name string) (client.Erasure, 
 	} else {
 		err = n.removeAndErase(ctx, x)
 	}
-	for _, r := range n.registry.Removals(g.Name) {
-		if earlier := system.GenerationOf(&r); err == nil && x.Reaches(earlier) {
-			err = n.registry.DeleteRemoval(ctx, earlier)
-		}
-	}
 	if err != nil {
 		return client.Erasure{}, err
 	}
-	return n.eraser.Report(ctx, x), nil
+	return n.eraser.DropRemovals(ctx, x)
 }
 
 // removeAndErase removes the keyspace of x. It records x first, so that no node saves a copy, and so
@@ -150,6 +147,13 @@ func (n *Node) executeErasure(ctx context.Context, c *client.Call, fromPeer bool
 		return n.erase(ctx, c.Keyspace, c.Key, fromPeer)
 	case client.OpEraseKeyspace:
 		return n.EraseKeyspace(ctx, c.Keyspace)
+	case client.OpEraseRemoved:
+		if err := n.checkMayAskMembers(); err != nil {
+			return nil, err
+		}
+		return n.eraser.EraseRemoved(ctx, c.Keyspace)
+	case client.OpRecordCopy:
+		return nil, n.eraser.RecordCopy(ctx, c.Key, c.Keyspace)
 	case client.OpErasure:
 		if fromPeer {
 			return client.Erasure{Nodes: []client.ErasureNode{n.eraser.Progress(c.Key)}}, nil

@@ -127,7 +127,7 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 			return r, fmt.Errorf("%w: this call is only available to other nodes", client.ErrBadRequest)
 		}
 		r.Document, err = n.history.ServeHandover(ctx, c)
-	case client.OpErase, client.OpEraseKeyspace, client.OpErasure, client.OpRemovedKeyspaces, client.OpReadRemoved:
+	case client.OpErase, client.OpEraseKeyspace, client.OpEraseRemoved, client.OpRecordCopy, client.OpErasure, client.OpRemovedKeyspaces, client.OpReadRemoved:
 		r.Document, err = n.executeErasure(ctx, c, fromPeer)
 	case client.OpKnown:
 		switch {

@@ -206,6 +206,7 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	opened = append(opened, n.services)
 	n.status = n.newStatusReporter()
 	n.router = n.newRouter()
+	n.eraser = n.newEraser()
 	if err := n.buildAPIServers(); err != nil {
 		return nil, err
 	}

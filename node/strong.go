@@ -51,7 +51,6 @@ func (n *Node) newStrong() {
 // newStrongServices builds the components that read and administer strong keyspaces.
 func (n *Node) newStrongServices() {
 	n.ordered = n.newOrdered()
-	n.eraser = n.newEraser()
 	n.health = strongadmin.NewHealthMonitor(strongadmin.HealthConfig{
 		Name:       n.cfg.Name,
 		Started:    n.started,

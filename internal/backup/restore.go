@@ -207,6 +207,9 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 			return fmt.Errorf("cannot restore client permissions and other security records: %w (%s restores only the keyspaces)", err, o.Names.NoSecurity)
 		}
 	}
+	if o.As != "" && !o.DryRun {
+		recordCopy(ctx, c, o.Keyspaces[0], o.As)
+	}
 	for _, k := range all {
 		if k.epochErr != nil {
 			k.opts.NoEpoch = true

@@ -75,6 +75,7 @@ var formats = []format{
 	{name: "finished-erasures", number: "node/internal/erasure.recordFormat", files: `erased`,
 		json: []string{"node/internal/erasure.record", "node/internal/erasure.replicaKinds"}},
 	{name: "erasure-records", number: replicated, json: []string{"node/internal/system.Erasure", "client.RemovedKeyspace"}},
+	{name: "keyspace-links", json: []string{"node/internal/system.Link"}, binary: []string{"node/internal/system.linksPrefix*"}},
 	{name: "removed-names", binary: []string{"node/internal/removed.Dir*", "node/internal/removed.nameLayout*", "node/internal/system.Generation", "node/internal/removed.position"}},
 	{name: "once-per", binary: []string{"internal/cli/cronlock.KeySuffix*", "internal/cli/cronlock.recordLayout*", "internal/cli/cronlock.Tolerance*"}},
 	{name: "security-records", files: `security/records`, binary: []string{"trust.Statement"}},

@@ -66,6 +66,9 @@ func (g *guard) Call(ctx context.Context, c *client.Call) (client.Reply, error) 
 	if g.next.opts.Audit != nil && isAdminCall(c) {
 		g.auditCall(c, err)
 	}
+	if erasure, ok := r.Document.(client.Erasure); ok {
+		r.Document = g.principal.permissions().hideCopies(erasure)
+	}
 	if err != nil || c.Changes() {
 		return r, err
 	}

@@ -36,3 +36,18 @@ func (s *permissions) hideSessionKeys(c *client.Call, r *client.Reply) {
 		r.Document = session
 	}
 }
+
+// hideCopies hides whether the copies of an erased key have a value, in the keyspaces that the client may
+// neither read nor administer.
+func (s *permissions) hideCopies(e client.Erasure) client.Erasure {
+	if s.all || s.peer != 0 {
+		return e
+	}
+	for i := range e.Copies {
+		c := &e.Copies[i]
+		if c.Key != "" && !s.grants.AllowKey(trust.Read, c.Keyspace, c.Key) && !s.grants.Allow(trust.Admin, c.Keyspace, trust.Whole) {
+			c.Current, c.Frozen = false, false
+		}
+	}
+	return e
+}

@@ -19,10 +19,10 @@ import (
 const defaultEraseWait = 2 * time.Minute
 
 func (a *app) eraseCommand() *cobra.Command {
-	var status, yes bool
+	var status, removed, yes bool
 	var wait time.Duration
 	cmd := &cobra.Command{
-		Use:   "erase KS/KEY",
+		Use:   "erase KS/KEY | erase KS --removed",
 		Short: "Erase a key's past values from the memory and files of every node",
 		Long: "Erase a key's past values from every node: from the history, the change feed, the database and log files, read-only replicas,\n" +
 			"and the copies of removed keyspaces. The current value stays, so delete or overwrite a secret first. Nodes that are down erase\n" +
@@ -30,6 +30,8 @@ func (a *app) eraseCommand() *cobra.Command {
 			"must be sent to a server.\n\n" +
 			"In a strong keyspace, the history of all keys is compacted up to the key's last change. Every node rewrites its database file.\n" +
 			"A node with damaged files (damaged-N/) is not done until you delete them. Backups and exports are out of reach.\n\n" +
+			"Other keyspaces stay as they are. If one may have a copy, because of a Consul prefix or a restore with --as, a warning names\n" +
+			"the command that erases it. With --removed, erase the removed keyspaces named KS, and keep the one that has the name now.\n\n" +
 			"The command lists the nodes. If one is not done, the exit code is 5; check again with --status, which also accepts KS alone\n" +
 			"after 'keyspace rm --erase' or 'keyspace set --history 0'.",
 		Example: "  meshkv del config/password && meshkv erase config/password\n  meshkv erase config/password --status",
@@ -40,12 +42,18 @@ func (a *app) eraseCommand() *cobra.Command {
 				return err
 			}
 			call := &client.Call{Op: client.OpErase, Keyspace: name, Key: key}
-			if status {
+			warning := "This erases the past values of " + args[0] + " from every node, and cannot be undone. In a strong keyspace, it also erases the older history of all keys."
+			switch {
+			case removed && key != "":
+				return usererr.Usagef("--removed erases whole keyspaces, so it takes KS without a key; 'meshkv erase KS/KEY' also reaches the removed keyspaces")
+			case status:
 				call.Op = client.OpErasure
-			} else if key == "" {
+			case removed:
+				call.Op = client.OpEraseRemoved
+				warning = "This erases the removed keyspaces named " + name + " from every node, so that they cannot be restored."
+			case key == "":
 				return usererr.Usagef("%q has no key; use KS/KEY. To erase the past values of all keys, use 'meshkv keyspace set %s --history 0'", args[0], name)
 			}
-			warning := "This erases the past values of " + args[0] + " from every node, and cannot be undone. In a strong keyspace, it also erases the older history of all keys."
 			if err := a.confirmOnTerminal(cmd.Context(), yes || status, warning, name); err != nil {
 				return err
 			}
@@ -53,9 +61,10 @@ func (a *app) eraseCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&status, "status", false, "erase nothing, and report which nodes have finished the last erasure")
+	cmd.Flags().BoolVar(&removed, "removed", false, "erase all keys of the removed keyspaces named KS")
 	cmd.Flags().DurationVar(&wait, "wait", defaultEraseWait, "how long to wait for the running nodes; the erasure continues afterwards")
 	yesFlag(cmd, &yes)
-	disableEnv(cmd, "status", "wait")
+	disableEnv(cmd, "status", "removed", "wait")
 	return a.bulkClientFlags(cmd)
 }
 
@@ -77,6 +86,9 @@ func (a *app) runErasure(ctx context.Context, call *client.Call, wait time.Durat
 		_, err = fmt.Fprintln(a.stdout, e.Done())
 	default:
 		err = display.WriteErasure(a.stdout, e, call.Key)
+	}
+	for _, c := range e.Copies {
+		a.note(display.ErasureCopy(c))
 	}
 	if err == nil && !e.Done() {
 		subject := display.Printable(strings.TrimSuffix(call.Keyspace+"/"+call.Key, "/"))

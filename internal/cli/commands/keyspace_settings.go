@@ -224,6 +224,9 @@ func (a *app) changeSettings(ctx context.Context, name string, change client.Set
 			return fmt.Errorf("keyspace %s: %w", name, err)
 		}
 		a.note(before.Changed(change, s))
+		if change.History != nil && s.HistoryRetention() == 0 && !before.Missing {
+			a.note(notes.Unerased(ctx, c, name)...)
+		}
 		return a.printSettings(name, s, "")
 	})
 }

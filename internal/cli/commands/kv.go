@@ -285,6 +285,7 @@ func (a *app) delCommand() *cobra.Command {
 	var (
 		o                   client.DeleteOptions
 		prefix, dryRun, yes bool
+		override            bool
 		ifVersion           string
 		acks                string
 	)
@@ -303,6 +304,8 @@ func (a *app) delCommand() *cobra.Command {
 			switch {
 			case prefix && (ifVersion != "" || acks != "local" || o.Durable || a.after != "" || a.showToken):
 				return usererr.Usagef("--prefix cannot be combined with --if-version, --acks, --durable, --after or --show-token; to wait for replication, use 'meshkv wait --synced KEYSPACE'")
+			case override && (prefix || ifVersion != ""):
+				return usererr.Usagef("--override cannot be combined with --prefix or --if-version")
 			case prefix:
 				return a.deletePrefix(cmd.Context(), args[0], dryRun, yes, cmd.Flags().Changed("timeout"))
 			case dryRun:
@@ -320,7 +323,7 @@ func (a *app) delCommand() *cobra.Command {
 			}
 			return a.withNodeAndKeyspace(cmd.Context(), keyspace, func(ctx context.Context, c remote.Node, ks client.Keyspace) error {
 				o.After, o.Token = client.Token(a.after), a.wantedToken()
-				d, err := ks.Delete(ctx, key, &o)
+				d, err := deleteKey(ctx, ks, key, &o, override)
 				if err != nil {
 					return fmt.Errorf("del %s: %w", display.Printable(args[0]), err)
 				}
@@ -334,11 +337,25 @@ func (a *app) delCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&prefix, "prefix", false, "delete all keys that start with KEY")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "with --prefix, only count the keys")
 	cmd.Flags().BoolVar(&yes, "yes", false, "with an empty prefix, "+yesUsage)
-	disableEnv(cmd, "prefix", "yes") // an inherited MESHKV_* variable must not turn a single delete into a prefix delete
+	cmd.Flags().BoolVar(&override, "override", false, "delete the key even if its eventual keyspace is frozen; requires admin permission")
+	disableEnv(cmd, "prefix", "yes", "override") // an inherited MESHKV_* variable must not turn a single delete into a prefix delete
 	cmd.Flags().BoolVar(&o.Durable, "durable", false, "wait until the change is on disk, on this node and on the members counted by --acks")
 	acksFlag(cmd, &acks)
 	cmd.Flags().StringVar(&ifVersion, "if-version", "", "delete only if the key has this version; otherwise exit with code 4 (strong keyspaces only)")
 	return a.clientFlags(a.consistencyTokenFlags(cmd))
+}
+
+// deleteKey deletes a key. Only an update can override a freeze.
+func deleteKey(ctx context.Context, ks client.Keyspace, key string, o *client.DeleteOptions, override bool) (client.Deletion, error) {
+	if !override {
+		return ks.Delete(ctx, key, o)
+	}
+	if _, err := ks.Info(ctx); errors.Is(err, client.ErrNotFound) { // an update would create the keyspace
+		return client.Deletion{}, nil
+	}
+	options := &client.UpdateOptions{Override: true, Durable: o.Durable, Acks: o.Acks, After: o.After, Token: o.Token}
+	v, err := ks.Update(ctx, []client.Change{{Verb: client.VerbDelete, Key: key}}, options)
+	return client.Deletion{Deleted: !v.IsZero(), Version: v}, err
 }
 
 func (a *app) printDeletion(d client.Deletion) error {

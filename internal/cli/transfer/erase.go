@@ -25,7 +25,11 @@ func Erase(ctx context.Context, c *bulk.Conn, call *client.Call, timeout time.Du
 	for delay := minErasePoll; ; delay = backoff.Next(delay, minErasePoll, maxErasePoll) {
 		e, err := reply.Document[client.Erasure](c.Call(ctx, call))
 		if reply.IsUnknownOperation(err) {
-			err = fmt.Errorf("%w: the node runs version 0.4 or earlier, which cannot erase; use --addr to choose another", client.ErrNotUpgraded)
+			needed := "0.5"
+			if call.Op == client.OpEraseRemoved {
+				needed = "0.6"
+			}
+			err = fmt.Errorf("%w: this needs a node with version %s or later; use --addr to choose another", client.ErrNotUpgraded, needed)
 		}
 		unknown = unknown || e.Unknown
 		e.Unknown = unknown

@@ -1,6 +1,7 @@
 package display
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 
@@ -23,6 +24,8 @@ func WriteErasure(w io.Writer, e client.Erasure, key string) error {
 	subject := "keyspace " + e.Keyspace
 	if key != "" {
 		subject = Printable(e.Keyspace + "/" + key)
+	} else if e.Removed {
+		subject = "the removed " + subject
 	}
 	text := fmt.Sprintf("\nThe past values of %s are erased at %d of %s.\n", subject, done, Plural(len(e.Nodes), "node"))
 	if e.Unknown {
@@ -35,7 +38,44 @@ func WriteErasure(w io.Writer, e client.Erasure, key string) error {
 	if e.Compacted > 0 {
 		text += fmt.Sprintf("Keyspace %s is compacted: reads and watches of revisions before %d fail, for all its keys.\n", e.Keyspace, e.Compacted)
 	}
-	text += "Out of reach: backups, exports, disk snapshots, former members, what clients have read, and freed disk blocks and memory.\n"
+	text += "Out of reach: backups, exports, disk snapshots, former members, what clients have read or copied, and freed disk blocks and memory.\n"
 	_, err := io.WriteString(w, text)
 	return err
+}
+
+// copyReasons explains each client.CopyReason.
+var copyReasons = map[client.CopyReason]string{
+	client.CopyConsulPrefix: "a Consul prefix has moved between the two keyspaces",
+	client.CopyRestored:     "one keyspace was restored from the other",
+	client.CopyShadowed:     "an eventual and a strong keyspace have the same name",
+	client.CopyRemoved:      "it can still be restored",
+}
+
+// ErasureCopy warns that an erasure has left c alone. The text ends with the command that erases c.
+func ErasureCopy(c client.ErasureCopy) string {
+	subject := "keyspace " + c.Keyspace
+	if c.Key != "" {
+		subject = c.Keyspace + "/" + c.Key
+	}
+	address := ShellQuote(subject)
+	var advice string
+	switch {
+	case c.Reason == client.CopyRemoved:
+		subject = "a removed keyspace named " + c.Keyspace
+		advice = "to erase it, run: meshkv erase " + c.Keyspace + " --removed"
+	case c.Current && (c.Key == "" || c.Reason == client.CopyShadowed): // a shadowed keyspace rejects deletes
+		advice = "if you need none of the keys of " + c.Keyspace + ", run: meshkv keyspace rm " + c.Keyspace + " --erase"
+	case c.Key == "":
+		advice = "to erase the past values of all its keys and turn its history off, run: meshkv keyspace set " + c.Keyspace + " --history 0"
+	case c.Current:
+		del := "meshkv del " + address
+		if c.Frozen {
+			del += " --override"
+		}
+		advice = "to delete its current value and erase it, run: " + del + " && meshkv erase " + address
+	default:
+		advice = "to erase its past values, run: meshkv erase " + address
+	}
+	reason := cmp.Or(copyReasons[c.Reason], string(c.Reason))
+	return fmt.Sprintf("warning: %s is NOT erased, and may have the same values (%s); %s", subject, reason, advice)
 }

@@ -33,6 +33,7 @@ type Config struct {
 	Router    *route.Router
 	Replicas  *replicas.Set
 	Directory *peers.Directory
+	Registry  *system.Registry
 	// Level is the highest protocol level that all members support.
 	Level int
 	// Members is the number of members that are alive, including this node.

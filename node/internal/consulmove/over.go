@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/token"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // over moves the prefix to the eventual keyspace.
@@ -57,6 +58,9 @@ func (m *move) copyOver(ctx context.Context) error {
 	if errors.Is(err, client.ErrConflict) { // a key has changed since raiseFence
 		return errors.Join(err, m.abandon(ctx))
 	} else if err != nil {
+		return err
+	}
+	if err := m.Registry.PutLink(ctx, system.LinkOf(m.mount)); err != nil { // an abandoned move publishes no mount
 		return err
 	}
 	written, err := m.replicate(ctx, changes)

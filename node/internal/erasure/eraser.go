@@ -62,6 +62,8 @@ type Config struct {
 	Directory *peers.Directory
 	Forwarder *forward.Forwarder
 	History   *history.Keeper
+	Router    client.Caller
+	IsRemoved func(system.Generation) bool
 	Now       func() time.Time
 	Logger    *slog.Logger
 }

@@ -1,9 +1,12 @@
 package erasure
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -49,7 +52,7 @@ func (e *Eraser) Current(address string) (g system.Generation, removed bool, err
 // Record adds an erasure to the keyspace registry, and sets its ID, its time and the earlier keyspace.
 func (e *Eraser) Record(ctx context.Context, erasure *system.Erasure) error {
 	erasure.ID, erasure.At = rand.Text(), e.cfg.Now()
-	if !erasure.Implied {
+	if !erasure.Implied && erasure.Earlier == nil {
 		erasure.Earlier = e.removedInOtherMode(erasure.Generation)
 	}
 	defer wait.Notify(e.wake)
@@ -92,6 +95,56 @@ func (e *Eraser) Erase(ctx context.Context, address, key string, fromPeer bool) 
 		return nil, fmt.Errorf("%w: this node has no replica of keyspace %s that has completed its initial sync", client.ErrUnavailable, g.Name)
 	}
 	return e.forward(ctx, g, &client.Call{Op: client.OpErase, Keyspace: address, Key: key})
+}
+
+// EraseRemoved starts to erase the removed keyspaces that have had a name, and reports the progress.
+func (e *Eraser) EraseRemoved(ctx context.Context, name string) (client.Erasure, error) {
+	if err := system.CheckUserName(name); err != nil {
+		return client.Erasure{}, err
+	}
+	last := make(map[client.Mode]system.Generation)
+	for _, g := range e.Restorable(name) {
+		if g.Number >= last[g.Mode].Number {
+			last[g.Mode] = g
+		}
+	}
+	generations := slices.SortedFunc(maps.Values(last), func(a, b system.Generation) int { return cmp.Compare(a.Mode, b.Mode) })
+	if len(generations) == 0 {
+		return client.Erasure{}, fmt.Errorf("%w: no removed keyspace named %s can be restored; nodes delete the copy of one within ten minutes after its history period", client.ErrNotFound, name)
+	}
+	x := &system.Erasure{Generation: generations[0], Removed: true}
+	if len(generations) > 1 {
+		x.Earlier = &generations[1]
+	}
+	if err := e.Record(ctx, x); err != nil {
+		return client.Erasure{}, err
+	}
+	return e.DropRemovals(ctx, x)
+}
+
+// DropRemovals makes the keyspaces that x erases unrestorable, and reports the progress of x.
+func (e *Eraser) DropRemovals(ctx context.Context, x *system.Erasure) (client.Erasure, error) {
+	for _, r := range e.cfg.Registry.Removals(x.Name) {
+		g := system.GenerationOf(&r)
+		if !x.Reaches(g) {
+			continue
+		}
+		if err := e.cfg.Registry.DeleteRemoval(ctx, g); err != nil {
+			return client.Erasure{}, err
+		}
+	}
+	return e.Report(ctx, x), nil
+}
+
+// RecordCopy executes client.OpRecordCopy.
+func (e *Eraser) RecordCopy(ctx context.Context, origin, target string) error {
+	if err := errors.Join(system.CheckUserName(strings.TrimSuffix(origin, client.EventualSuffix)), system.CheckUserName(target)); err != nil {
+		return err
+	}
+	if _, _, err := e.Current(origin); err != nil || origin == target { // a backup from another cluster
+		return nil
+	}
+	return e.cfg.Registry.PutLink(ctx, system.Link{Origin: origin, Copy: target})
 }
 
 // describe records in erasure which values are past, and removes them from the state of a strong
@@ -156,8 +209,12 @@ func (e *Eraser) forward(ctx context.Context, g system.Generation, c *client.Cal
 
 // Latest returns the latest erasure of a key or, if key is empty, of the whole keyspace.
 func (e *Eraser) Latest(address, key string) (*system.Erasure, error) {
+	name, eventualOnly := strings.CutSuffix(address, client.EventualSuffix)
+	_, isEventual := e.cfg.Replicas.Life(name)
+	strongOnly := !eventualOnly && isEventual && e.cfg.Strong.Exists(name)
 	for _, x := range slices.Backward(e.cfg.Registry.Erasures()) {
-		if x.Name == strings.TrimSuffix(address, client.EventualSuffix) && string(x.Key) == key {
+		otherMode := eventualOnly && x.Mode == client.ModeStrong || strongOnly && x.Mode == client.ModeEventual && !x.Removed
+		if x.Name == name && string(x.Key) == key && !otherMode {
 			return x, nil
 		}
 	}
@@ -166,7 +223,7 @@ func (e *Eraser) Latest(address, key string) (*system.Erasure, error) {
 
 // Summary describes an erasure, without its progress.
 func Summary(x *system.Erasure) client.Erasure {
-	return client.Erasure{ID: x.ID, Keyspace: x.Name, Mode: x.Mode, At: x.At, Live: x.Live, Compacted: x.Compacted}
+	return client.Erasure{ID: x.ID, Keyspace: x.Name, Mode: x.Mode, At: x.At, Live: x.Live, Compacted: x.Compacted, Removed: x.Removed}
 }
 
 // Report asks all members for their progress with an erasure. A peer gets the erasure's ID as the key.
@@ -191,6 +248,7 @@ func (e *Eraser) Report(ctx context.Context, x *system.Erasure) client.Erasure {
 		report.Nodes = append(report.Nodes, theirs.Nodes...)
 	}
 	slices.SortFunc(report.Nodes, func(a, b client.ErasureNode) int { return strings.Compare(a.Name, b.Name) })
+	report.Copies = e.copies(ctx, x)
 	return report
 }
 

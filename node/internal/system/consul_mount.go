@@ -38,7 +38,22 @@ func (r *Registry) prepareThaw(ctx context.Context, id holdings.ID) error {
 		return fmt.Errorf("%w: the keys are moving back to the strong keyspace %s; finish that with '%s', or cancel it with '--consul-prefix %s'",
 			client.ErrConflict, m.Strong, consulmount.MoveCommand(id.Name, m.Strong, "none"), m.Prefix)
 	case consulmount.Returned:
-		_, err = r.ks.Delete(ctx, mountKey(id), nil)
+		err = r.deleteMount(ctx, id)
 	}
+	return err
+}
+
+// deleteMount replaces the mount of a keyspace with a link, because both keyspaces keep the copied values.
+func (r *Registry) deleteMount(ctx context.Context, id holdings.ID) error {
+	var m consulmount.Mount
+	e, err := r.ks.Get(ctx, mountKey(id), nil)
+	if err == nil && json.Unmarshal(e.Value, &m) == nil { // a malformed mount names no keyspace
+		link := LinkOf(m)
+		link.At = e.Modified
+		if err := r.PutLink(ctx, link); err != nil {
+			return err
+		}
+	}
+	_, err = r.ks.Delete(ctx, mountKey(id), nil)
 	return err
 }

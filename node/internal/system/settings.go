@@ -123,7 +123,7 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 // the cleanup should finish even if the caller that removed the keyspace stops waiting.
 func (r *Registry) DeleteSettings(id holdings.ID) error {
 	ctx := context.Background()
-	if _, err := r.ks.Delete(ctx, mountKey(id), nil); err != nil {
+	if err := r.deleteMount(ctx, id); err != nil {
 		return fmt.Errorf("delete the settings of keyspace %s: %w", id.Name, err)
 	}
 	for e, err := range r.ks.List(ctx, settingKey(id, ""), &client.ListOptions{KeysOnly: true}) {

@@ -1,0 +1,80 @@
+package system
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/node/holdings"
+)
+
+// linksPrefix starts the key of a link. Older versions read the key as a setting of the registry
+// itself, which they never look up.
+const linksPrefix = holdings.Catalog + "/links/"
+
+// A Link records that values were copied between the key X of the keyspace Copy and the key Prefix+X of
+// the keyspace Origin, so that an erasure in one keyspace can name the other. It outlives both keyspaces,
+// like their entries in the registry.
+type Link struct {
+	Origin string `json:"origin"`
+	Prefix string `json:"prefix,omitempty"` // a prefix of Consul's keys; empty if Copy was restored from Origin
+	Copy   string `json:"copy"`
+	// At is when values were last copied. A record without it has the time of its own write.
+	At time.Time `json:"at,omitzero"`
+	// Routes means that Copy serves the Consul prefix, and so has its current values.
+	Routes bool `json:"-"`
+}
+
+// LinkOf returns the link between the two keyspaces of a mount.
+func LinkOf(m consulmount.Mount) Link {
+	return Link{Origin: m.Strong, Prefix: m.Prefix, Copy: m.Keyspace, Routes: m.Routes()}
+}
+
+func (l Link) key() string { return linksPrefix + l.Copy + "/" + l.Origin + "/" + l.Prefix }
+
+// PutLink records that values are being copied between the keyspaces of l.
+func (r *Registry) PutLink(ctx context.Context, l Link) error {
+	if err := PutJSON(ctx, r.ks, l.key(), l, nil); err != nil {
+		return fmt.Errorf("record that keyspace %s has copies of the keys of %s: %w", l.Copy, l.Origin, err)
+	}
+	return nil
+}
+
+// Links returns the links that involve a keyspace, including those of the mounts. It skips
+// malformed records.
+func (r *Registry) Links(keyspace string) (links []Link) {
+	add := func(l Link, e *client.Entry) {
+		if l.Origin != keyspace && l.Copy != keyspace {
+			return
+		}
+		if l.At.IsZero() {
+			l.At = e.Modified
+		}
+		i := slices.IndexFunc(links, func(old Link) bool { return old.key() == l.key() })
+		if i < 0 {
+			links = append(links, l)
+			return
+		}
+		if links[i].At.After(l.At) {
+			l.At = links[i].At
+		}
+		links[i] = l
+	}
+	for e, err := range r.ks.List(context.Background(), linksPrefix, nil) {
+		var l Link
+		if err == nil && json.Unmarshal(e.Value, &l) == nil {
+			add(l, &e)
+		}
+	}
+	for e, err := range r.ks.List(context.Background(), consulmount.MountKey, nil) {
+		var m consulmount.Mount
+		if err == nil && json.Unmarshal(e.Value, &m) == nil {
+			add(LinkOf(m), &e)
+		}
+	}
+	return links
+}
