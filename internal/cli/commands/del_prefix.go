@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
@@ -47,6 +48,7 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes, tim
 		return fmt.Errorf("del --prefix %s: %w", what, err)
 	}
 	defer c.Close()
+	began := time.Now()
 	count, err := deleteKeys(ctx, c, keyspace, prefix, dryRun)
 	switch {
 	case err != nil && count > 0:
@@ -56,7 +58,9 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes, tim
 	case count == 0:
 		a.note(notes.NoPrefix(ctx, c, keyspace, prefix))
 	case !dryRun && a.output == formatTable:
-		a.note("'meshkv undo' can restore the keys within the keyspace's history period; 'meshkv history " + display.ShellQuote(address) + " --since 10m' prints the command")
+		promise := "'meshkv undo' can restore the keys within the keyspace's history period, except for logs, bounded counters, locks and ephemeral keys; " +
+			"'meshkv history " + display.ShellQuote(address) + " --since 10m' prints the command"
+		a.note(notes.Undoable(ctx, c, keyspace, prefix, began, promise))
 	}
 	verb := "deleted "
 	if dryRun {

@@ -3,6 +3,7 @@ package commands
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -70,9 +71,10 @@ func (a *app) rollbackTo(ctx context.Context, o transfer.UndoOptions, yes bool) 
 		return err
 	}
 	o.Request.Rollback = true
+	began := time.Now()
 	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() {
-		defer fmt.Fprintf(a.stderr, "meshkv: to undo the rollback, repeat it with --to %s\n", plan.Moment(plan.UndoTo))
+		defer a.promiseUndo(ctx, o, began, "to undo the rollback, repeat it with --to "+plan.Moment(plan.UndoTo))
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():

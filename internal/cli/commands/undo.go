@@ -73,10 +73,11 @@ func (a *app) undoCommand() *cobra.Command {
 }
 
 func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error {
+	began := time.Now()
 	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() && plan.Client != "" {
-		fmt.Fprintf(a.stderr, "meshkv: to undo this, run: meshkv undo %s --since %s --client %s\n",
-			o.Address(), display.ShellQuote(plan.Moment(plan.UndoTo)), display.ShellQuote(plan.Client))
+		a.promiseUndo(ctx, o, began, fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
+			o.Address(), display.ShellQuote(plan.Moment(plan.UndoTo)), display.ShellQuote(plan.Client)))
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():

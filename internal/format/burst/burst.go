@@ -12,6 +12,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/managed"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // maxPause is the longest time between two changes of one burst.
@@ -39,6 +41,9 @@ type Burst struct {
 	created map[string]bool // up to maxCreated keys that the puts of a named client have created
 	partner *Burst          // the puts that rewrite these deletes, or the reverse
 	deleted int             // how many changes of a merged burst are deletes
+
+	skipped  int         // how many changes an undo is known to skip
+	obstacle undo.Reason // why it skips the oldest of them
 }
 
 // A Sample describes one change. It has no reference to the values, which may be large.
@@ -131,6 +136,9 @@ func placeOf(c client.PastChange) place {
 func (g *Grouper) add(b *Burst, c client.PastChange) {
 	b.oneKey = b.oneKey && c.Key == b.prefix
 	b.Count, b.First, b.prefix = b.Count+1, c.Time.UTC(), commonPrefix(b.prefix, c.Key)
+	if reason := obstacle(c); reason != "" {
+		b.skipped, b.obstacle = b.skipped+1, reason
+	}
 	if g.Describe != nil && len(b.Samples) < maxSamples {
 		b.Samples = append(b.Samples, Sample{c.Key, g.Describe(c)})
 	}
@@ -147,6 +155,22 @@ func (g *Grouper) add(b *Burst, c client.PastChange) {
 	case c.Old == nil && len(b.created) < maxCreated:
 		b.created[c.Key] = true
 	}
+}
+
+// obstacle says why an undo would skip c, as far as c shows that.
+func obstacle(c client.PastChange) undo.Reason {
+	for _, v := range []*client.PastValue{c.Old, c.New} {
+		switch {
+		case v == nil:
+		case v.Type == client.TypeLog:
+			return undo.Log
+		case v.Type == client.TypeBounded:
+			return undo.Bounded
+		case v.Ephemeral && v.Type == client.TypeRegister:
+			return undo.Bound
+		}
+	}
+	return managed.ClassifyEventual(c.Key).Obstacle(managed.Repair{Source: managed.History}, managed.ActionOf(c.New != nil, c.Old != nil))
 }
 
 func commonPrefix(a, b string) string {
@@ -168,6 +192,7 @@ func (b *Burst) merged() Burst {
 	}
 	m := *puts
 	m.Count, m.deleted, m.First = puts.Count+deletes.Count, deletes.Count, deletes.First
+	m.skipped, m.obstacle = puts.skipped+deletes.skipped, cmp.Or(puts.obstacle, deletes.obstacle)
 	m.prefix, m.oneKey = commonPrefix(puts.prefix, deletes.prefix), puts.oneKey && deletes.oneKey
 	if deletes.Last.After(m.Last) {
 		m.Last = deletes.Last
@@ -248,6 +273,9 @@ func (b *Burst) summary() string {
 	}
 	if b.author.node != "" {
 		text += " at " + b.author.node
+	}
+	if b.skipped > 0 {
+		text += "; undo skips " + count(b.skipped, "change") + " (" + string(b.obstacle) + ")"
 	}
 	return display.Printable(text)
 }

@@ -1,0 +1,42 @@
+package notes
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
+)
+
+// Undoable is the note for a command that has changed keys under a prefix since began. It is the given
+// promise of an undo only if the keyspace's history has recorded that period, which it does not on a
+// nearly full disk, for example.
+func Undoable(ctx context.Context, c client.Caller, keyspace, prefix string, began time.Time, promise string) string {
+	ctx, cancel := limit(ctx)
+	defer cancel()
+	deadline, _ := ctx.Deadline()
+	period := &client.PastOptions{Moment: client.Moment{Ago: max(deadline.Sub(began), time.Millisecond)}, Limit: 1} // reaches back to began, whenever the call arrives
+	past, err := reply.Document[client.Past](c.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: prefix, Past: period}))
+	if errors.Is(err, client.ErrCompacted) {
+		return "this cannot be undone: " + display.OneLine(err.Error())
+	}
+	start := past.Now.Add(-time.Since(began)).Truncate(time.Millisecond) // began, by the clock of the history
+	for _, gap := range past.Gaps {
+		if gap.To.After(start) || gap.To.Equal(start) && !gap.From.IsZero() {
+			return "this may not be undoable, because the history lacks the changes " + display.Gap(gap)
+		}
+	}
+	recorded := slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return !c.Time.Before(start) })
+	if err != nil || !recorded {
+		return Unconfirmed(promise)
+	}
+	return promise
+}
+
+// Unconfirmed qualifies the promise of an undo, if the history has not confirmed it.
+func Unconfirmed(promise string) string {
+	return "cannot tell whether the history has recorded this; if it has, " + promise
+}
