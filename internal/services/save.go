@@ -15,7 +15,8 @@ import (
 // r.changeMu and r.mu, which save releases while it waits for the disk.
 //
 // An operator must be able to drain a host whose disk is full. So if only the maintenance
-// differs and the disk has no space, save succeeds and leaves the write to saveLagging.
+// differs and the disk has no space, save succeeds. It marks the node as drained, or else leaves the
+// write to saveLagging.
 func (r *registry) save(id string, old, next *definition) error {
 	onDisk, lags := r.lagging[id]
 	if !lags {
@@ -25,11 +26,15 @@ func (r *registry) save(id string, old, next *definition) error {
 	// stored. So this entry stays as it is while mu is unlocked.
 	r.mu.Unlock()
 	err := r.store.save(onDisk, next)
+	postponable := oserr.DiskFull(err) && reflect.DeepEqual(old.withoutMaintenance(), next.withoutMaintenance())
+	if postponable && id == "" && next != nil && next.Maintenance && r.store.markDrained() == nil {
+		err = nil
+	}
 	r.mu.Lock()
 	switch {
 	case err == nil:
 		delete(r.lagging, id)
-	case !oserr.DiskFull(err) || !reflect.DeepEqual(old.withoutMaintenance(), next.withoutMaintenance()):
+	case !postponable:
 		return err
 	case !lags:
 		r.log.Warn("a change of maintenance is in effect, but the disk is full; free some space before you restart this node", "service", id)

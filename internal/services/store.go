@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -65,6 +66,7 @@ const (
 	additionsExt  = ".added"    // the additions to a transient definition
 	heartbeatFile = "heartbeat" // when the node last ran with services
 	downFile      = "down"      // the nodes that are known to have failed or left, one per line
+	drainedFile   = "drained"   // empty; the node is in maintenance, and the disk had no space for its definition
 )
 
 // A store keeps one JSON file for each definition in a directory, which it creates on
@@ -135,7 +137,38 @@ func (s store) load() (c storeContents, err error) {
 			c.heartbeat, _ = time.Parse(heartbeatLayout, string(text)) // a power loss may have damaged it
 		}
 	}
+	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == drainedFile }) {
+		c.nodeDefinition().Maintenance = true
+	}
 	return c, nil
+}
+
+// nodeDefinition returns the definition of the node itself, which it adds if necessary.
+func (c *storeContents) nodeDefinition() *definition {
+	if i := slices.IndexFunc(c.definitions, func(d *definition) bool { return d.Service.ID == "" }); i >= 0 {
+		return c.definitions[i]
+	}
+	d := &definition{restored: true}
+	c.definitions = append(c.definitions, d)
+	return d
+}
+
+// markDrained records that the node is in maintenance, without the reason. An empty file needs no
+// free block. The next successful save of the node's definition removes it.
+func (s store) markDrained() error {
+	f, err := os.OpenFile(filepath.Join(s.dir, drainedFile), os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), durable.SyncDir(s.dir))
+}
+
+// remove durably deletes a file of the store, if it exists.
+func (s store) remove(path string) error {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return durable.SyncDir(s.dir)
 }
 
 // errDamaged means that a file holds no valid definition. That must not take down the node's other services.
@@ -184,9 +217,10 @@ func (s store) save(old, next *definition) (err error) {
 		err = s.replace(s.path(next), append(text, '\n'))
 	}
 	if err == nil && old != nil && (next == nil || next.transient != old.transient) {
-		if err = os.Remove(s.path(old)); err == nil || errors.Is(err, fs.ErrNotExist) {
-			err = durable.SyncDir(s.dir)
-		}
+		err = s.remove(s.path(old))
+	}
+	if d := cmp.Or(next, old); err == nil && d != nil && d.Service.ID == "" {
+		err = s.remove(filepath.Join(s.dir, drainedFile))
 	}
 	if err != nil {
 		// Other nodes may have seen the change, and the file may have been replaced before the error.

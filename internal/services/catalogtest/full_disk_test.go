@@ -162,7 +162,7 @@ func TestMaintenanceOnFullDisk(t *testing.T) {
 	}{
 		"stored service":   {id: "web"},
 		"declared service": {id: "web", declared: true, needFile: true},
-		"node":             {needFile: true},
+		"node":             {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
@@ -197,9 +197,11 @@ func TestMaintenanceOnFullDisk(t *testing.T) {
 				set(false, "a1/web=passing")
 				set(true, "a1/web=critical")
 
-				m.Disk.SetFree(nodetest.DiskSize)
-				nodetest.Await(t, "the disk catches up", func() bool { return !warns() })
-				fill(m)
+				if test.needFile {
+					m.Disk.SetFree(nodetest.DiskSize)
+					nodetest.Await(t, "the disk catches up", func() bool { return !warns() })
+					fill(m)
+				}
 				restartFull(t, m, true)
 				define()
 				wantFirstAnswer(t, m, "web", "a1/web=critical")
