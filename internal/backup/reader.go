@@ -14,6 +14,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 )
 
 // A File is a backup that [Read] has verified completely.
@@ -166,6 +168,7 @@ type verifier struct {
 	part     *Part // the current keyspace; nil between keyspaces
 	count    Count // keys and changes seen so far in part
 	key      string
+	fences   bulk.Fences // seen so far in part
 	complete bool
 }
 
@@ -183,6 +186,7 @@ func (s *verifier) step() error {
 		return json.Unmarshal(body, &s.file.Head)
 	case frameKeyspace:
 		s.part, s.count, s.key = &Part{r: s.r, changes: position{s.nextOffset, s.nextSeq}}, Count{}, ""
+		s.fences = nil
 		k := &s.part.Keyspace
 		if err := json.Unmarshal(body, k); err != nil {
 			return err
@@ -209,6 +213,9 @@ func (s *verifier) step() error {
 		}
 		if s.count.Bound = s.part.Count.Bound; s.count != s.part.Count {
 			return fmt.Errorf("the backup is damaged: found %d keys, but %d were written to this keyspace", s.count.Keys, s.part.Count.Keys)
+		}
+		if k := &s.part.Keyspace; k.Mode == client.StrongMode { // the fences are from the same revision as the keys
+			k.Consul = describe.Moved(k.Name, s.fences)
 		}
 		s.file.Count.add(s.count)
 		s.file.Parts, s.part, s.key = append(s.file.Parts, s.part), nil, ""
@@ -271,6 +278,9 @@ func (s *verifier) changes(body []byte) error {
 	}
 	for i := range changes {
 		key := changes[i].Key
+		if fence, ok := bulk.FenceOf(&changes[i]); ok && s.part.Keyspace.Mode == client.StrongMode {
+			s.fences = append(s.fences, fence)
+		}
 		if s.count.Changes++; s.count.Changes == 1 || key != s.key {
 			if key < s.key {
 				return errors.New("the backup is damaged: the keys are not in order")

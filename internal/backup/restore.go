@@ -11,6 +11,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/consulroute"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -175,8 +177,9 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	o := &r.opts
 	all := make([]*keyspaceRestore, len(r.parts))
 	var occupied []string
+	file, sources := r.sources()
 	for i, p := range r.parts {
-		all[i] = &keyspaceRestore{opts: *o, part: p, saved: r.file.Head.At}
+		all[i] = &keyspaceRestore{opts: *o, part: p, saved: r.file.Head.At, file: file, source: sources[p]}
 		if err := all[i].check(ctx, c); err != nil {
 			return fmt.Errorf("keyspace %s: %w", p.Keyspace.Name, err)
 		}
@@ -210,7 +213,9 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	if o.As != "" && !o.DryRun {
 		recordCopy(ctx, c, o.Keyspaces[0], o.As)
 	}
-	for _, k := range all {
+	ordered := slices.Clone(all)
+	consulroute.Order(ordered, func(k *keyspaceRestore) *describe.Description { return k.source.Description })
+	for _, k := range ordered {
 		if k.epochErr != nil {
 			k.opts.NoEpoch = true
 			c.Notef("warning: %s is restored without a new epoch, so in a new cluster its revisions and fencing tokens will repeat: %s",
@@ -219,9 +224,27 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		if err := k.run(ctx, c); err != nil {
 			return fmt.Errorf("keyspace %s: %w", k.report.Name, err)
 		}
+	}
+	for _, k := range all {
 		r.report.add(k.report)
 	}
 	return nil
+}
+
+// sources returns the keyspaces from which the restore may take keys. A keyspace that is restored
+// under another name takes none from the others.
+func (r *Restore) sources() (file consulroute.File, byPart map[*Part]*consulroute.Saved) {
+	byPart = make(map[*Part]*consulroute.Saved)
+	for _, p := range r.file.Parts {
+		selected := slices.Contains(r.parts, p)
+		if selected || r.opts.As == "" {
+			byPart[p] = &consulroute.Saved{
+				Name: p.Keyspace.Name, Description: &p.Keyspace.Description, Keys: bulk.GroupByKey(p.Changes()), Count: p.Count.Keys, Selected: selected,
+			}
+			file = append(file, byPart[p])
+		}
+	}
+	return file, byPart
 }
 
 // restoreSecurity restores the pages of a backup's revocations and clients.

@@ -1,18 +1,15 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"iter"
-	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
-	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // A keyspaceRestore restores one keyspace: check examines it, and run writes it.
@@ -20,6 +17,9 @@ type keyspaceRestore struct {
 	opts  RestoreOptions
 	part  *Part
 	saved time.Time // when the backup was taken
+
+	file   consulroute.File
+	source *consulroute.Saved // part, as an element of file
 
 	target *bulk.Target
 	report KeyspaceReport
@@ -115,7 +115,7 @@ func (k *keyspaceRestore) settingsPolicy() describe.Policy {
 
 func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 	t, r := k.target, &k.report
-	fences, err := t.Fences(ctx, 0)
+	route, err := k.file.Open(ctx, t, k.source, k.opts.DryRun)
 	if err != nil {
 		return err
 	}
@@ -123,41 +123,12 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 		Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins == WinsMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun,
 		AwaitReplicas: r.State != StateOccupied,
 	}
-	fenced := 0
-	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
-		key := cmp.Or(have.Key, want.Key)
-		skip := len(changes) > 0 && fences.Protect(key)
-		if skip && !fences.IsFence(key) {
-			fenced++
-		}
-		return skip
-	}
-	if err = m.Run(ctx, t.Contents(ctx), bulk.GroupByKey(k.changes()), r.Keys); fenced > 0 {
-		t.Conn.Notef(`warning: %s: skipped %s under %q, because Consul's keys there have moved to an eventual keyspace; to restore them, run "meshkv keyspace set KEYSPACE --consul-prefix none" first`,
-			t.Name(), display.Keys(fenced), fences[0].Prefix)
+	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {
+		err = route.Follow(ctx, &m, true)
 	}
 	r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
 	if err != nil && r.State != StateOccupied {
 		err = fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
 	}
 	return err
-}
-
-// changes yields the saved keys. Under another name, it omits the fences, because the eventual
-// keyspaces that they refer to serve the original keyspace.
-func (k *keyspaceRestore) changes() iter.Seq2[[]client.Change, error] {
-	if k.opts.As == "" || k.part.Keyspace.Mode != client.StrongMode {
-		return k.part.Changes()
-	}
-	return func(yield func([]client.Change, error) bool) {
-		for chunk, err := range k.part.Changes() {
-			chunk = slices.DeleteFunc(chunk, func(c client.Change) bool {
-				_, isFence := bulk.FenceOf(&c)
-				return isFence
-			})
-			if !yield(chunk, err) {
-				return
-			}
-		}
-	}
 }

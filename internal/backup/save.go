@@ -146,6 +146,9 @@ func (j *saveJob) write(ctx context.Context, w io.Writer, all []client.KeyspaceI
 	if len(j.causes) > 0 && len(j.report.Keyspaces) == 0 {
 		return j.incompleteError("nothing was saved")
 	}
+	if err := describe.CheckUnmoved(ctx, j.conn, all); err != nil {
+		return err
+	}
 	return errors.Join(j.out.Close(), buffered.Flush())
 }
 

@@ -19,6 +19,11 @@ type Fence struct {
 	consulmount.Fence // zero if the value is malformed
 }
 
+// Mount returns the mount that f records in the keyspace strong, without its state.
+func (f *Fence) Mount(strong string) consulmount.Mount {
+	return consulmount.Mount{Keyspace: f.Keyspace, Strong: strong, Prefix: f.Prefix}
+}
+
 // FenceOf reports whether a change from [StrongChange] is a fence, and decodes it.
 func FenceOf(c *client.Change) (f Fence, isFence bool) {
 	_, lockIndex := metadata(c)
@@ -100,6 +105,7 @@ func (t *Target) FencesAt(ctx context.Context, past client.Past) (fences Fences,
 			return nil, err
 		}
 		for _, c := range k.Changes {
+			c.Bound = int64(k.entry.LockIndex)
 			if f, ok := FenceOf(&c.Change); ok {
 				fences = append(fences, f)
 			}

@@ -34,7 +34,7 @@ type strongEntry struct{ Create, Mod, LockIndex uint64 }
 type KeyChange struct {
 	client.Change // the expiry is stored as an absolute time in Expires, not in TTL
 
-	Flags uint64 // the flags that Consul clients see; only strong keyspaces store them
+	Flags uint64 // the flags that Consul clients see; see Target.Flagged
 }
 
 // BoundToNode is the KeyState.Unexportable of a key that has ephemeral contents.

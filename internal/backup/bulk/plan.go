@@ -28,7 +28,7 @@ func (t *Target) Plan(have, want *KeyState, now time.Time) *repair.Write {
 	if w.Action == "" {
 		return w
 	}
-	w.Changes = changesOf(w, have, want, now)
+	w.Changes = t.appendFlags(changesOf(w, have, want, now), w.Key, want)
 	if t.Strong == nil {
 		w.Owner = managed.ClassifyEventual(w.Key)
 		w.WantOwner = w.Owner

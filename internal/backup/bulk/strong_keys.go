@@ -26,7 +26,7 @@ func metadata(c *client.Change) (flags, lockIndex uint64) { return uint64(c.N), 
 // revision selects an earlier state of a strong keyspace.
 func (t *Target) Keys(ctx context.Context, revision uint64) iter.Seq2[KeyState, error] {
 	if t.Strong == nil {
-		return currentKeys(ctx, t.Keyspace, t.Prefix, &client.ListOptions{Revision: revision})
+		return t.withFlags(ctx, currentKeys(ctx, t.Keyspace, t.Prefix, &client.ListOptions{Revision: revision}))
 	}
 	return func(yield func(KeyState, error) bool) {
 		at := revision
@@ -64,7 +64,7 @@ func (t *Target) Contents(ctx context.Context) iter.Seq2[KeyState, error] {
 	case t.Absent:
 		return func(func(KeyState, error) bool) {}
 	}
-	return GroupByKey(client.Contents(ctx, t.Keyspace))
+	return t.withFlags(ctx, GroupByKey(client.Contents(ctx, t.Keyspace)))
 }
 
 // setMetadata completes a key from a listing.
@@ -79,7 +79,7 @@ func (k *KeyState) setMetadata(e *client.StrongEntry) {
 
 // Storable returns keys without the properties that the keyspace cannot store.
 func (t *Target) Storable(keys iter.Seq2[KeyState, error]) iter.Seq2[KeyState, error] {
-	if t.Strong != nil {
+	if t.Strong != nil || t.Flagged {
 		return keys
 	}
 	return func(yield func(KeyState, error) bool) {

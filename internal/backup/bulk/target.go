@@ -20,6 +20,8 @@ type Target struct {
 	Settings client.KeyspaceSettings // as of Open; zero for a strong keyspace
 	Absent   bool                    // the keyspace did not exist when it was opened
 	Prefix   string                  // Keys and KeysAt yield only the keys with this prefix
+	// Flagged is true for an eventual keyspace whose keys are read and written with their Consul flags.
+	Flagged bool
 }
 
 // Open opens the named keyspace, which may be strong or eventual. It does not create a

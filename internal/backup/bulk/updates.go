@@ -53,6 +53,15 @@ func (s *updates) isConditional(w *repair.Write) bool { return s.merger.OnlyMiss
 
 // write executes changes in as many updates as they need. Only the first has a condition.
 func (s *updates) write(ctx context.Context, changes []client.Change, onlyMissing bool) error {
+	if onlyMissing {
+		// The map of flags exists, so it cannot be in a conditional update. It comes first, because a
+		// repetition skips the keys that exist.
+		var flags []client.Change
+		flags, changes = s.merger.cutFlags(changes)
+		if err := s.write(ctx, flags, false); err != nil {
+			return err
+		}
+	}
 	for len(changes) > 0 {
 		n := fitting(changes)
 		if err := retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() error { return s.update(ctx, changes[:n], onlyMissing) }); err != nil {

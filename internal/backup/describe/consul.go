@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -52,4 +53,20 @@ func served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mou
 		}
 	}
 	return []Mount{mount}, nil
+}
+
+// CheckUnmoved fails if a Consul prefix has moved to an eventual keyspace since the node listed the
+// keyspaces before. A file that was written meanwhile may have that prefix's keys in neither keyspace.
+func CheckUnmoved(ctx context.Context, c *bulk.Conn, before []client.KeyspaceInfo) error {
+	if !slices.ContainsFunc(before, func(info client.KeyspaceInfo) bool { return info.Mode == client.StrongMode }) {
+		return nil
+	}
+	now, err := c.Keyspaces(ctx)
+	for _, info := range now {
+		i := slices.IndexFunc(before, func(old client.KeyspaceInfo) bool { return old.Name == info.Name })
+		if info.ConsulPrefix != "" && i >= 0 && before[i].ConsulPrefix != info.ConsulPrefix {
+			return fmt.Errorf("%w: the Consul prefix %q has moved to keyspace %s meanwhile, so its keys may be missing; repeat the command", client.ErrConflict, info.ConsulPrefix, info.Name)
+		}
+	}
+	return err
 }

@@ -66,7 +66,7 @@ func TestTransfersBesideConsulPrefix(t *testing.T) {
 		}
 		bed.mustOn(m, "restore", newer, "--keyspaces", "consul", "--as", "copy")
 		bed.mustOn(m, "put", "copy/app/x", "1")
-		run("import", "consul", export).expect(t, 4, "nothing was changed", "has moved")
+		run("import", "consul", export).expect(t, codeOK, "go to keyspace config")
 
 		bed.mustOn(m, "put", "config/~meshkv/files/site/push", "1")
 		run("import", "config", importDir(t, "a", "second"), "--prune").expect(t, codeOK, "1 put, 0 deleted")
@@ -86,14 +86,15 @@ func TestTransfersBesideConsulPrefix(t *testing.T) {
 			{"restore", older, "--wins", "backup", "--exact"},
 		} {
 			bed.mustOn(m, "put", "consul/other", "bad")
-			run(args...).expect(t, codeOK, "skip", "app/", "eventual keyspace")
+			run(args...).expect(t, codeOK, "skip", "app/")
 			run("get", "consul/other").expect(t, codeOK, "good")
 			run("put", "consul/app/a", "2").expect(t, 4, "has moved")
 		}
 
-		// A restore under the same name brings the fence back.
+		// A restore under the same name brings no fence back.
 		bed.mustOn(m, "keyspace", "set", "config", "--consul-prefix", "none")
 		bed.mustOn(m, "restore", newer, "--keyspaces", "consul", "--wins", "backup", "--exact")
-		run("put", "consul/app/a", "2").expect(t, 4, "has moved")
+		run("get", "consul/app/a").expect(t, codeOK, "first")
+		bed.mustOn(m, "put", "consul/app/a", "2")
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -68,6 +69,9 @@ func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) er
 		if err := t.export(ctx, w, c, head, nil); err != nil {
 			return err
 		}
+	}
+	if err := describe.CheckUnmoved(ctx, node, all); err != nil {
+		return fmt.Errorf("export: %w", err)
 	}
 	if len(denied) > 0 {
 		return &usererr.Error{Cause: client.ErrDenied, Text: "export: skipped keyspaces for which this client lacks read permission: " + strings.Join(denied, ", ")}
@@ -130,6 +134,9 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	}
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
+	}
+	if c.Strong != nil {
+		head.Consul = describe.Moved(name, fences)
 	}
 	defer t.ShowProgress("")
 	var out *exportWriter

@@ -51,11 +51,11 @@ func (h *exportHeader) describe(ctx context.Context, c *bulk.Target, info *clien
 	return nil
 }
 
-// apply gives the keyspace c the pools of the header, and calls writeKeys. If c is absent, apply
-// creates it as the header describes.
-func (h *exportHeader) apply(ctx context.Context, c *bulk.Target, dryRun bool, writeKeys func() error) error {
+// apply gives the keyspace c the pools of the header, and calls writeKeys. If c was absent when
+// the import began, it also gets the rest of the description.
+func (h *exportHeader) apply(ctx context.Context, c *bulk.Target, wasAbsent, dryRun bool, writeKeys func() error) error {
 	o := describe.ApplyOptions{DryRun: dryRun, WriteKeys: writeKeys}
-	if c.Absent {
+	if wasAbsent {
 		o.Settings = describe.Replace
 	}
 	if c.Strong != nil || c.Absent && h.Mode == client.StrongMode {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/consulroute"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
@@ -46,9 +48,26 @@ func resultOf(m *bulk.Merger) Result {
 	return Result{Name: m.Name(), Counts: m.Counts, DryRun: m.DryRun}
 }
 
-// merge runs m with the section as its source.
-func (e *section) merge(ctx context.Context, m *bulk.Merger) error {
-	return m.Run(ctx, m.Keys(ctx, 0), m.Storable(e.keys()), e.trailer.Keys)
+// route finds out where the keys of the section belong in the keyspace c.
+func (e *section) route(ctx context.Context, c *bulk.Target, dryRun bool) (*consulroute.Route, error) {
+	var file consulroute.File
+	self := e.saved(c.Name())
+	self.Selected = true
+	for _, other := range e.beside {
+		if other == e {
+			file = append(file, self)
+		} else {
+			file = append(file, other.saved(other.header.Keyspace))
+		}
+	}
+	return file.Open(ctx, c, self, dryRun)
+}
+
+func (e *section) saved(name string) *consulroute.Saved {
+	return &consulroute.Saved{
+		Name: name, Description: &e.header.Description, Keys: e.keys(), Count: e.trailer.Keys,
+		Selected: e.selected, NoFlags: e.header.Format == "" && e.flagged == 0,
+	}
 }
 
 // isPruned reports whether pruning deletes a key. Keys with reserved names hold meshkv's own data.
@@ -56,17 +75,20 @@ func isPruned(have, want *bulk.KeyState) bool {
 	return len(want.Changes) == 0 && !strings.HasPrefix(have.Key, consulmount.Reserved)
 }
 
-// mergeWithinLimits is like merge. If the keyspace has a size limit, it first deletes the keys
-// that m prunes, to make room for the new ones.
-func (e *section) mergeWithinLimits(ctx context.Context, m *bulk.Merger) error {
+// mergeWithinLimits runs m with the keys of a route. If the keyspace has a size limit, it first
+// deletes the keys that m prunes, to make room for the new ones.
+func mergeWithinLimits(ctx context.Context, route *consulroute.Route, m *bulk.Merger) error {
 	if limited := m.Settings.MaxKeys > 0 || m.Settings.MaxBytes > 0; limited && m.Exact && !m.DryRun {
 		pruner := bulk.Merger{Target: m.Target, Exact: true, Skip: func(have, want bulk.KeyState, _ []client.Change) bool { return !isPruned(&have, &want) }}
-		err := e.merge(ctx, &pruner)
+		err := route.Run(ctx, &pruner, m.Keys(ctx, 0))
 		if m.Deleted, m.Applied = pruner.Deleted, pruner.Applied; err != nil {
 			return err
 		}
 	}
-	return e.merge(ctx, m)
+	if err := route.Run(ctx, m, m.Keys(ctx, 0)); err != nil {
+		return err
+	}
+	return route.Follow(ctx, m, false)
 }
 
 // Import loads the keys of a file, or the files of a directory, into a keyspace. It does
@@ -91,8 +113,12 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 	if f.expired > 0 {
 		t.Notef("skipped values whose expiry time has passed: %s", display.Thousands(f.expired))
 	}
-	if f.flagged > 0 && c.Strong == nil {
-		t.Notef("dropped the Consul flags of %s, because only strong keyspaces store flags", display.Keys(f.flagged))
+	route, err := f.route(ctx, c, o.DryRun)
+	if err != nil {
+		return Result{}, fmt.Errorf("import: %w", err)
+	}
+	if f.flagged > 0 && c.Strong == nil && !c.Flagged {
+		t.Notef("dropped the Consul flags of %s, because only strong keyspaces store flags, and those that serve a Consul prefix", display.Keys(f.flagged))
 	}
 	if o.DryRun {
 		if err := t.preview(f); err != nil {
@@ -107,7 +133,7 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 		}
 		return !pruned && len(want.Changes) == 0
 	}
-	if err := f.mergeWithinLimits(ctx, &m); err != nil {
+	if err := mergeWithinLimits(ctx, route, &m); err != nil {
 		if m.Applied > 0 {
 			return Result{}, fmt.Errorf("import stopped after writing %s values, and can safely be repeated: %w", display.Thousands(m.Applied), err)
 		}
@@ -186,6 +212,10 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 		}
 		return readOnly
 	})
+	consulroute.Order(e.sections, func(f *section) *describe.Description { return &f.header.Description })
+	for _, f := range e.sections {
+		f.beside, f.selected = e.sections, true
+	}
 	each := func(fn func(c *bulk.Target, f *section) error) error {
 		for _, f := range e.sections {
 			if err := t.withTarget(ctx, f.header.Keyspace, func(c *bulk.Target) error { return fn(c, f) }); err != nil {
@@ -194,14 +224,16 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 		}
 		return nil
 	}
+	absent := make(map[*section]bool) // mounting a Consul prefix creates a keyspace before its turn
 	err = each(func(c *bulk.Target, f *section) error {
+		absent[f] = c.Absent
 		return checkImport(ctx, c, f, c.Strong != nil || c.Absent && f.header.Mode == client.StrongMode, o.Prune)
 	})
 	if err != nil {
 		return err
 	}
 	return each(func(c *bulk.Target, f *section) error {
-		return f.header.apply(ctx, c, o.DryRun, func() error {
+		return f.header.apply(ctx, c, absent[f], o.DryRun, func() error {
 			res, err := t.importSection(ctx, c, f, &o)
 			if err != nil {
 				return err
@@ -234,6 +266,7 @@ func (t *Client) withSection(ctx context.Context, keyspace string, in bulk.Input
 			return usererr.Usagef("%s contains %d keyspaces, but not %s", in.Path, len(e.sections), keyspace)
 		}
 		f = e.sections[i]
+		f.beside = e.sections
 	}
 	if o.Prefix != "" && f.lines > 0 {
 		prefixed, err := f.withKeyPrefix(o.Prefix)
@@ -242,6 +275,7 @@ func (t *Client) withSection(ctx context.Context, keyspace string, in bulk.Input
 		}
 		defer prefixed.close()
 		prefixed.sections[0].header = f.header
+		prefixed.sections[0].header.Consul = nil // the keys have other names now
 		f = prefixed.sections[0]
 	}
 	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error { return fn(c, f) })

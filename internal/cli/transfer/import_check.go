@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/keyspace"
@@ -26,6 +29,8 @@ type importRules struct {
 	settings client.KeyspaceSettings // zero for a strong keyspace
 	schema   *keyspace.Schema        // nil if values are not validated
 	fences   bulk.Fences
+	// mounted holds the rules of the eventual keyspaces that have taken keys of the input, by prefix.
+	mounted map[string]*importRules
 }
 
 // checkImport returns an error if the keyspace would reject any part of the section f.
@@ -37,7 +42,7 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 	if prune && f.lines == 0 {
 		return errors.New("the export contains no keys, so --prune would delete all keys; use 'meshkv del --prefix' for that")
 	}
-	rules := importRules{name: c.Name(), strong: strong, prune: prune}
+	rules := importRules{name: c.Name(), strong: strong, prune: prune, mounted: make(map[string]*importRules)}
 	// A client with permissions only under the prefix cannot read the keyspace's limits.
 	failed := func(err error) bool { return err != nil && (c.Prefix == "" || !errors.Is(err, client.ErrDenied)) }
 	if c.Strong != nil {
@@ -51,15 +56,12 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 		return err
 	}
 	if !strong && !c.Absent {
-		if rules.settings, err = c.Conn.Settings(ctx, rules.name); failed(err) {
+		if err := rules.readSettings(ctx, c.Conn); failed(err) {
 			return err
 		}
 	}
-	if rules.settings.Schema != "" {
-		rules.schema, _ = keyspace.ReadSchema(rules.settings.Schema) // ignore a schema that cannot be parsed, as the nodes do
-	}
 	if rules.settings == (client.KeyspaceSettings{}) {
-		err = f.eachChange(func(line int, p bulk.KeyChange) error { return rules.check(line, &p) })
+		err = f.eachChange(func(line int, p bulk.KeyChange) error { return rules.checkRouted(ctx, c, line, &p) })
 	} else {
 		err = rules.checkChangedKeys(ctx, c, f)
 	}
@@ -72,6 +74,38 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 	return nil
 }
 
+func (r *importRules) readSettings(ctx context.Context, c *bulk.Conn) (err error) {
+	r.settings, err = c.Settings(ctx, r.name)
+	if r.settings.Schema != "" {
+		r.schema, _ = keyspace.ReadSchema(r.settings.Schema) // ignore a schema that cannot be parsed, as the nodes do
+	}
+	return err
+}
+
+// checkRouted validates one line with the rules of the keyspace that serves its key.
+func (r *importRules) checkRouted(ctx context.Context, c *bulk.Target, line int, p *bulk.KeyChange) error {
+	i := slices.IndexFunc(r.fences, func(f bulk.Fence) bool {
+		return f.Phase == consulmount.InEventual && strings.HasPrefix(p.Key, f.Prefix)
+	})
+	if i < 0 || p.Verb != client.VerbPut {
+		return r.check(line, p)
+	}
+	mount := r.fences[i].Mount(r.name)
+	eventual := r.mounted[mount.Prefix]
+	if eventual == nil {
+		eventual = &importRules{name: mount.Keyspace}
+		if err := eventual.readSettings(ctx, c.Conn); err != nil && !errors.Is(err, client.ErrDenied) {
+			return err
+		}
+		r.mounted[mount.Prefix] = eventual
+	}
+	if eventual.settings.Frozen {
+		return fmt.Errorf(`%w: keyspace %s serves the Consul prefix %q; run "meshkv keyspace thaw %[2]s" first`, client.ErrFrozen, mount.Keyspace, mount.Prefix)
+	}
+	p.Key = mount.Stored(p.Key)
+	return eventual.check(line, p)
+}
+
 // check validates one line of the file.
 func (r *importRules) check(line int, p *bulk.KeyChange) error {
 	reject := func(cause error, format string, args ...any) error {
@@ -80,7 +114,7 @@ func (r *importRules) check(line int, p *bulk.KeyChange) error {
 	size := display.Thousands(len(p.Value))
 	switch {
 	case r.fences.Protect(p.Key):
-		return reject(client.ErrFrozen, "its Consul prefix has moved to an eventual keyspace; import it there, or move the prefix back first")
+		return reject(client.ErrFrozen, "its Consul prefix is moving or has moved to an eventual keyspace; finish the move with 'meshkv keyspace set --consul-prefix', and import only plain values")
 	case r.strong && p.Verb != client.VerbPut && p.Verb != client.VerbDelete:
 		return reject(client.ErrNeedsEventual, "data types cannot be imported into the strong keyspace %s; use an eventual keyspace", r.name)
 	case r.strong:

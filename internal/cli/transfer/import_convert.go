@@ -7,7 +7,9 @@ import (
 	"os"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/kvfile"
 )
@@ -59,9 +61,25 @@ func spoolImport(write func(io.Writer) error) (*importFile, error) {
 // withKeyPrefix returns a copy of a section in which prefix precedes each key. The section must
 // not be empty.
 func (e *section) withKeyPrefix(prefix string) (*importFile, error) {
+	// The records of a Consul prefix mean nothing under other names, so they become flags and a key.
+	flags, mount := make(consulmount.Flags), consulmount.Mount{Prefix: prefix}
+	err := e.eachChange(func(_ int, p bulk.KeyChange) error {
+		flags.Add(&p.Change)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
 	return spoolImport(func(w io.Writer) error {
 		return e.eachChange(func(line int, p bulk.KeyChange) error {
-			p.Key = prefix + p.Key
+			if p.Key == consulmount.FlagsKey || p.Key == consulmount.CopiesKey {
+				return nil
+			}
+			if p.Verb == client.VerbPut && p.Flags == 0 {
+				p.Flags = flags.Of(p.Key, p.Value)
+			}
+			pair, _ := mount.Pair(&client.Entry{Key: p.Key})
+			p.Key = pair.Key
 			if _, err := fmt.Fprintf(w, "%d ", line); err != nil {
 				return err
 			}

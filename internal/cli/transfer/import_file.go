@@ -49,6 +49,10 @@ type section struct {
 	// already sorted.
 	order []linePosition
 
+	// beside lists the sections that may have Consul keys of this one, and includes it unless it is empty.
+	beside   []*section
+	selected bool // ImportAll imports the section
+
 	payloadBytes int64 // total size of all keys and values
 	expired      int   // changes whose expiry time had passed when the file was read
 	flagged      int   // changes that have Consul flags

@@ -68,7 +68,7 @@ func checkMergerMatchesFile(t *testing.T, cluster *nodetest.Cluster) {
 		}
 		defer f.f.Close()
 		m := bulk.Merger{Target: c, Exact: exact}
-		if err := f.merge(ctx, &m); err != nil {
+		if err := m.Run(ctx, m.Keys(ctx, 0), m.Storable(f.keys()), f.trailer.Keys); err != nil {
 			t.Fatal(err)
 		}
 		return m.Counts

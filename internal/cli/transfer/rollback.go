@@ -52,11 +52,15 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	if err := requireInitialSync(ctx, m.Target, name); err != nil {
 		return err
 	}
-	if err := f.merge(ctx, m); err != nil || m.DryRun {
+	route, err := f.route(ctx, m.Target, m.DryRun)
+	if err != nil {
+		return err
+	}
+	if err := route.Run(ctx, m, m.Keys(ctx, 0)); err != nil || m.DryRun {
 		return err
 	}
 	again := bulk.Merger{Target: m.Target, Exact: true, DryRun: true, Quiet: true}
-	if err := f.merge(ctx, &again); err != nil {
+	if err := route.Run(ctx, &again, m.Keys(ctx, 0)); err != nil {
 		return err
 	}
 	if n := again.Put + again.Deleted; n > 0 {

@@ -17,16 +17,22 @@ type Copies struct {
 
 // MarkCopy returns the change that adds p to the Copies. It must precede the changes of Put.
 func (m Mount) MarkCopy(p *Pair) client.Change {
-	return client.Change{Verb: client.VerbMapPut, Key: copiesKey, Path: []string{m.field(p.Key)}, Value: []byte(hash(p.Value))}
+	return client.Change{Verb: client.VerbMapPut, Key: CopiesKey, Path: []string{m.field(p.Key)}, Value: []byte(hash(p.Value))}
+}
+
+// MarkMove returns the change that must precede all others of a move. The record is then not empty
+// until the move ends, by which an undo recognizes the move's writes.
+func MarkMove() client.Change {
+	return client.Change{Verb: client.VerbMapPut, Key: CopiesKey, Path: []string{"move"}}
 }
 
 // ReadCopies reads the Copies of the eventual keyspace ks.
 func (m Mount) ReadCopies(ctx context.Context, ks client.Keyspace) (Copies, error) {
-	fields, err := readMap(ctx, ks, copiesKey, &client.ElementsOptions{Type: client.TypeMap})
+	fields, err := readMap(ctx, ks, CopiesKey, &client.ElementsOptions{Type: client.TypeMap})
 	return Copies{m, fields}, err
 }
 
-// Empty reports whether the move has added no key.
+// Empty reports whether the move has written nothing.
 func (c Copies) Empty() bool { return len(c.fields) == 0 }
 
 // Has reports whether p is a copy whose value nobody has changed.
@@ -35,7 +41,7 @@ func (c Copies) Has(p *Pair) bool { return c.fields[c.mount.field(p.Key)] == has
 // Forget returns the changes that empty the record. They leave the keys in place.
 func (c Copies) Forget() (changes []client.Change) {
 	for _, field := range slices.Sorted(maps.Keys(c.fields)) {
-		changes = append(changes, client.Change{Verb: client.VerbMapRemove, Key: copiesKey, Path: []string{field}})
+		changes = append(changes, client.Change{Verb: client.VerbMapRemove, Key: CopiesKey, Path: []string{field}})
 	}
 	return changes
 }

@@ -6,31 +6,30 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/managed"
 )
 
 // Reserved starts the keys of a mounted keyspace that Consul's clients cannot name.
 const Reserved = "~meshkv/"
 
+// The reserved keys that this package writes. Package managed says what repairs do with them.
 const (
-	// folderKey stores the Consul key that equals the prefix, because no key may be empty.
-	folderKey = Reserved + "consul-folder"
-	// flagsKey is a map with a field for each key whose flags are not 0. The field's name is the
-	// hash of the key. Its value is "FLAGS HASH", with the hash of the value that the flags belong
-	// to. A value that wins over a concurrent one therefore never gets the loser's flags.
-	flagsKey = Reserved + "consul-flags"
-	// copiesKey is a map with a field for each key that an unfinished move has added. The field's
+	// FolderKey stores the Consul key that equals the prefix, because no key may be empty.
+	FolderKey = managed.ConsulFolderKey
+	// FlagsKey is the map that [Flags] describes.
+	FlagsKey = managed.ConsulFlagsKey
+	// CopiesKey is a map with a field for each key that an unfinished move has added. The field's
 	// name is the hash of the key, and its value is the hash of the value that the move wrote.
-	copiesKey = Reserved + "consul-copies"
+	CopiesKey = managed.ConsulCopiesKey
 )
 
 // IsForeign reports whether a key of a mounted keyspace has a reserved name that belongs to
 // another feature, such as "meshkv files".
 func IsForeign(name string) bool {
-	return strings.HasPrefix(name, Reserved) && name != folderKey && name != flagsKey && name != copiesKey
+	return strings.HasPrefix(name, Reserved) && name != FolderKey && name != FlagsKey && name != CopiesKey
 }
 
 // MaxValue is the limit of eventual keyspaces on the size of a value.
@@ -49,7 +48,7 @@ type Pair struct {
 // Stored returns the name in the eventual keyspace of a Consul key that has the mount's prefix.
 func (m Mount) Stored(key string) string {
 	if key == m.Prefix {
-		return folderKey
+		return FolderKey
 	}
 	return key[len(m.Prefix):]
 }
@@ -58,7 +57,7 @@ func (m Mount) Stored(key string) string {
 // entry has a reserved name.
 func (m Mount) Pair(e *client.Entry) (Pair, bool) {
 	p := Pair{Key: m.Prefix + e.Key, Value: e.Value, Version: e.Version}
-	if e.Key == folderKey {
+	if e.Key == FolderKey {
 		p.Key = m.Prefix
 		return p, true
 	}
@@ -80,46 +79,20 @@ func (m Mount) Check(p *Pair) error {
 
 // Put returns the changes that store p: one for its value, and one for its flags.
 func (m Mount) Put(p *Pair) []client.Change {
-	changes := m.Delete(p.Key)
-	changes[0].Verb, changes[0].Value = client.VerbPut, p.Value
-	if p.Flags != 0 {
-		changes[1].Verb, changes[1].Value = client.VerbMapPut, fmt.Appendf(nil, "%d %s", p.Flags, hash(p.Value))
-	}
-	return changes
+	name := m.Stored(p.Key)
+	return []client.Change{{Verb: client.VerbPut, Key: name, Value: p.Value}, SetFlags(name, p.Value, p.Flags)}
 }
 
 // Delete returns the changes that delete a Consul key: one for its value, and one for its flags.
 func (m Mount) Delete(key string) []client.Change {
-	return []client.Change{{Verb: client.VerbDelete, Key: m.Stored(key)}, {Verb: client.VerbMapRemove, Key: flagsKey, Path: []string{m.field(key)}}}
+	return []client.Change{{Verb: client.VerbDelete, Key: m.Stored(key)}, SetFlags(m.Stored(key), nil, 0)}
 }
 
-func (m Mount) field(key string) string { return hash([]byte(m.Stored(key))) }
+func (m Mount) field(key string) string { return Field(m.Stored(key)) }
 
 func hash(b []byte) string {
 	sum := sha256.Sum256(b)
 	return hex.EncodeToString(sum[:16])
-}
-
-// ReadFlags sets the flags of pairs, which were read from ks with their values.
-func (m Mount) ReadFlags(ctx context.Context, ks client.Keyspace, pairs []Pair) error {
-	o := client.ElementsOptions{Type: client.TypeMap, Seen: m.Copied}
-	switch len(pairs) {
-	case 0:
-		return nil
-	case 1:
-		o.Under = []string{m.field(pairs[0].Key)}
-	}
-	fields, err := readMap(ctx, ks, flagsKey, &o)
-	if err != nil {
-		return err
-	}
-	for i := range pairs {
-		p := &pairs[i]
-		if flags, of, ok := strings.Cut(fields[m.field(p.Key)], " "); ok && of == hash(p.Value) {
-			p.Flags, _ = strconv.ParseUint(flags, 10, 64) // only Put writes the field
-		}
-	}
-	return nil
 }
 
 func readMap(ctx context.Context, ks client.Keyspace, key string, o *client.ElementsOptions) (map[string]string, error) {

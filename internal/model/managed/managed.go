@@ -23,6 +23,16 @@ const FilesChunks = "chunks/"
 // LastStartSuffix follows the name of a lock in the key of a [LastStart].
 const LastStartSuffix = ".once-per"
 
+// The reserved keys of an eventual keyspace that serves a Consul prefix; see package consulmount.
+const (
+	ConsulFolderKey = "~meshkv/consul-folder"
+	ConsulFlagsKey  = "~meshkv/consul-flags"
+	ConsulCopiesKey = "~meshkv/consul-copies"
+)
+
+// Moved is the reason for leaving alone what a move of a Consul prefix has written.
+const Moved undo.Reason = "a move of the Consul prefix has written it; the history of the strong keyspace has the time before the move"
+
 // consulSemaphore is the value of Flags with which Consul's clients mark the keys of a semaphore.
 // The key that lists the holders has no lease session.
 const consulSemaphore = 0xe0f69a2baa414de0
@@ -43,6 +53,12 @@ const (
 	Push      // a push of "meshkv files", or a host's report
 	PushChunk // contents of pushed files, named by their hash
 	LastStart // the time at which a job of "meshkv lock --once-per" has last started
+
+	ConsulFolder // the Consul key that equals a moved prefix
+	// ConsulFlags holds the flags of all keys under a moved prefix. A repair writes the field of
+	// each key that it writes, and leaves the other fields alone.
+	ConsulFlags
+	ConsulCopies // lists the keys that an unfinished move has added, and that reversing it deletes
 )
 
 // An Entry is what [Classify] needs to know of a key in a strong keyspace.
@@ -75,6 +91,14 @@ func Classify(e Entry) Kind {
 // ClassifyEventual returns the kind of a key in an eventual keyspace. Ephemeral contents need no
 // kind, because no repair can write them.
 func ClassifyEventual(key string) Kind {
+	switch key {
+	case ConsulFolderKey:
+		return ConsulFolder
+	case ConsulFlagsKey:
+		return ConsulFlags
+	case ConsulCopiesKey:
+		return ConsulCopies
+	}
 	rest, ok := strings.CutPrefix(key, FilesPrefix)
 	if !ok {
 		return Plain
@@ -130,11 +154,15 @@ var rules = [...]struct {
 	ConsulLock: {[...]sources{Create: never, Overwrite: never, Delete: never}, undo.Bound},
 	Semaphore:  {[...]sources{Create: saved, Overwrite: never, Delete: never}, undo.Bound},
 	SetNX:      {[...]sources{Create: saved, Overwrite: never, Delete: never}, undo.Bound},
-	Fence:      {[...]sources{Create: saved, Overwrite: never, Delete: never}, undo.Fenced},
+	Fence:      {[...]sources{Create: never, Overwrite: never, Delete: never}, undo.Fenced},
 	// A host never goes back to an older push by itself, so removing a push would split the fleet.
 	Push:      {[...]sources{Create: always, Overwrite: never, Delete: never}, undo.Pushed},
 	PushChunk: {[...]sources{Create: always, Overwrite: always, Delete: never}, undo.Pushed},
 	LastStart: {[...]sources{Create: always, Overwrite: never, Delete: never}, undo.Started},
+
+	ConsulFolder: {[...]sources{Create: always, Overwrite: always, Delete: always}, ""},
+	ConsulFlags:  {[...]sources{Create: always, Overwrite: always, Delete: always}, ""},
+	ConsulCopies: {[...]sources{Create: never, Overwrite: never, Delete: never}, Moved},
 }
 
 // Obstacle says why the repair r must not take an action on a record, or returns "" if it may. k is

@@ -56,7 +56,8 @@ func (m *move) back(ctx context.Context) error {
 func (m *move) abandon(ctx context.Context) (err error) {
 	if m.fence.Replace {
 		err = m.publish(ctx, consulmount.Returned, "")
-	} else {
+	}
+	if err == nil {
 		err = m.deleteCopies(ctx)
 	}
 	if err != nil {

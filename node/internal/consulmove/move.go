@@ -87,6 +87,9 @@ func Run(ctx context.Context, cfg Config, eventual, strong, prefix string) error
 	if err := m.loadFence(ctx); err != nil {
 		return err
 	}
+	if err := m.liftRestoredFence(ctx); err != nil {
+		return err
+	}
 	if prefix == "" {
 		err = m.back(ctx)
 	} else {
@@ -149,6 +152,28 @@ func (m *move) loadFence(ctx context.Context) error {
 			return errTaken(f.Keyspace, m.mount.Strong, prefix)
 		}
 	}
+	return nil
+}
+
+// liftRestoredFence removes a fence that a restore by version 0.5 has put over the current keys. A
+// move empties the prefix when it enters the phase InEventual, so its own fence never has keys
+// behind it then. Continuing from the restored fence would delete them.
+func (m *move) liftRestoredFence(ctx context.Context) error {
+	if m.fence.Phase != consulmount.InEventual {
+		return nil
+	}
+	mount, err := m.Replicas.Mount(ctx, m.mount.Keyspace)
+	if err != nil || mount.Routes() {
+		return err
+	}
+	entries, err := m.scan(ctx, client.TxnGet{Key: m.mount.Prefix, End: client.PrefixEnd(m.mount.Prefix), KeysOnly: true})
+	if err != nil || len(entries) == 0 {
+		return err
+	}
+	if err := m.lift(ctx); err != nil {
+		return err
+	}
+	m.fence = consulmount.Fence{}
 	return nil
 }
 

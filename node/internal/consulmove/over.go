@@ -63,6 +63,9 @@ func (m *move) copyOver(ctx context.Context) error {
 	if err := m.Registry.PutLink(ctx, system.LinkOf(m.mount)); err != nil { // an abandoned move publishes no mount
 		return err
 	}
+	if len(changes) > 0 {
+		changes = slices.Insert(changes, 0, consulmount.MarkMove())
+	}
 	written, err := m.replicate(ctx, changes)
 	if err != nil {
 		return err

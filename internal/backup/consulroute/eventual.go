@@ -1,0 +1,114 @@
+package consulroute
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
+)
+
+// servedPrefix returns the Consul prefix that the eventual keyspace t serves, and sets t.Flagged if
+// there is one. It returns "" to a client that may not read the whole keyspace, and so not its flags.
+func servedPrefix(ctx context.Context, t *bulk.Target) (string, error) {
+	if t.Absent {
+		return "", nil
+	}
+	info, err := t.Keyspace.Info(ctx)
+	if errors.Is(err, client.ErrDenied) {
+		return "", nil
+	}
+	t.Flagged = info.ConsulPrefix != ""
+	return info.ConsulPrefix, err
+}
+
+// openEventual is File.Open for an eventual keyspace.
+func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
+	t := r.target
+	prefix, err := servedPrefix(ctx, t)
+	if err != nil {
+		return err
+	}
+	then, wasMounted := f.mountOf(r.saved)
+	if prefix == "" {
+		if strong := f.find(then.Strong); wasMounted && (strong == nil || !strong.Selected) {
+			t.Conn.Notef("warning: %s does not serve the Consul keys under %q here, as it did when it was saved; to move them there, run '%s'",
+				t.Name(), then.Prefix, consulmount.MoveCommand(t.Name(), cmp.Or(then.Strong, "STRONG"), then.Prefix))
+		}
+		return nil
+	}
+	if r.saved.NoFlags {
+		t.Flagged = false
+		return nil
+	}
+	r.want = filter(withSavedFlags(r.want), func(k *bulk.KeyState) bool { return k.Key != consulmount.CopiesKey })
+	if wasMounted && then.Prefix == prefix {
+		return nil
+	}
+	for _, s := range f {
+		if s.Mode != client.StrongMode {
+			continue
+		}
+		fences, err := t.Conn.LocalFences(ctx, s.Name)
+		if err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrNeedsStrong) {
+			return err
+		}
+		if i := slices.IndexFunc(fences, func(f bulk.Fence) bool { return f.Keyspace == t.Name() }); i >= 0 {
+			return r.adopt(f, s, fences[i].Mount(s.Name))
+		}
+	}
+	return nil
+}
+
+// mountOf returns the prefix that a saved eventual keyspace served. Before version 0.6, only the
+// strong keyspace recorded it.
+func (f File) mountOf(eventual *Saved) (describe.Mount, bool) {
+	for _, s := range f {
+		for _, m := range s.moved() {
+			if m.Keyspace == eventual.Name {
+				return m, true
+			}
+		}
+	}
+	if len(eventual.Consul) == 1 && eventual.Consul[0].Keyspace == eventual.Name {
+		return eventual.Consul[0], true
+	}
+	return describe.Mount{}, false
+}
+
+// adopt adds the keys that the saved keyspace strong had under the prefix that the target serves now.
+func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
+	t := r.target
+	t.Conn.Notef("%s: includes the keys that were saved as %s/%s, because it serves that Consul prefix now", t.Name(), now.Strong, now.Prefix)
+	view, lacking := f.view(strong, strong.moved())
+	for _, m := range lacking {
+		if consulmount.Overlaps(m.Prefix, now.Prefix) { // strong's own route reports it
+			r.omitted = append(r.omitted, m.Prefix[min(len(m.Prefix), len(now.Prefix)):])
+		}
+	}
+	adopted := toEventual(view, now)
+	own := filter(r.want, isConsulKey)
+	r.want = union(adopted, r.want)
+	if !r.saved.Settings.Frozen {
+		return nil
+	}
+	// The keyspace was the copy that a move back leaves, so its own Consul keys were out of date.
+	r.saved.Settings.Frozen = t.Settings.Frozen
+	skips := t.SkipList(false)
+	defer skips.Close()
+	r.stale = make(map[string]bool)
+	for both, err := range bulk.Join(adopted, own, func(k *bulk.KeyState) string { return k.Key }) {
+		if err != nil {
+			return err
+		}
+		if both[0] == nil {
+			r.stale[both[1].Key] = true
+			skips.Add(both[1].Key, onlyCopy)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+package consulroute
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/format/display"
+)
+
+// openStrong is File.Open for a strong keyspace.
+func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error) {
+	t := r.target
+	if r.fences, err = t.Fences(ctx, 0); err != nil {
+		return err
+	}
+	var returned []describe.Mount // the prefixes that are no longer where the file has them
+	for _, m := range r.saved.moved() {
+		eventual := f.find(m.Keyspace)
+		selected := eventual != nil && eventual.Selected
+		mounted, err := r.mount(ctx, m, selected, dryRun)
+		switch {
+		case err != nil:
+			return err
+		case !mounted:
+			returned = append(returned, m)
+		case !selected:
+			t.Conn.Notef("%s: skipped the keys under %q, because they are in the eventual keyspace %s; restore that keyspace too", m.Strong, m.Prefix, m.Keyspace)
+		}
+	}
+	var lacking []describe.Mount
+	r.want, lacking = f.view(r.saved, returned)
+	for _, m := range returned {
+		if !slices.Contains(lacking, m) {
+			t.Conn.Notef("%s: the keys under %q come from the saved keyspace %s, which does not serve that Consul prefix here", m.Strong, m.Prefix, m.Keyspace)
+			continue
+		}
+		r.omitted = append(r.omitted, m.Prefix)
+		t.Conn.Notef("warning: %s: skipped the keys under %q, because they were in the eventual keyspace %s, which the file lacks; load an export of it with 'meshkv import %s FILE'",
+			m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))
+	}
+	for _, fence := range r.fences {
+		mount, eventual := fence.Mount(t.Name()), f.find(fence.Keyspace)
+		hasOwnRoute := eventual != nil && eventual.Selected || slices.ContainsFunc(r.saved.moved(), isAt(mount))
+		if fence.Phase == consulmount.InEventual && !hasOwnRoute && consulmount.Overlaps(fence.Prefix, t.Prefix) {
+			r.followed = append(r.followed, mount)
+		}
+	}
+	return nil
+}
+
+// isAt returns a function that reports whether a saved mount equals m.
+func isAt(m consulmount.Mount) func(describe.Mount) bool {
+	return func(saved describe.Mount) bool { return saved.Keyspace == m.Keyspace && saved.Prefix == m.Prefix }
+}
+
+// mount reports whether the eventual keyspace of a saved mount serves its prefix. It first completes
+// a mount of which the cluster has only one half. If that keyspace is selected and neither side has
+// a key, it also creates the mount, which can then hide or replace nothing.
+func (r *Route) mount(ctx context.Context, m describe.Mount, selected, dryRun bool) (mounted bool, err error) {
+	t := r.target
+	i := slices.IndexFunc(r.fences, func(f bulk.Fence) bool { return consulmount.Overlaps(f.Prefix, m.Prefix) || f.Keyspace == m.Keyspace })
+	fenced := i >= 0
+	if fenced && !isAt(r.fences[i].Mount(m.Strong))(m) {
+		return false, nil
+	}
+	if fenced && !selected {
+		return true, nil
+	}
+	eventual, err := t.Conn.Open(ctx, m.Keyspace)
+	if errors.Is(err, client.ErrDenied) {
+		return fenced, nil
+	} else if err != nil || eventual.Strong != nil {
+		return false, err
+	}
+	served, err := servedPrefix(ctx, eventual)
+	if err != nil || fenced && served == m.Prefix {
+		return fenced, err
+	}
+	// A move would delete the strong keys, or mix them with older ones.
+	if occupied, err := hasKeys(ctx, t, m.Prefix); err != nil || occupied {
+		return fenced, err
+	}
+	if served != m.Prefix {
+		if occupied, err := hasKeys(ctx, eventual, ""); err != nil || !selected || occupied && !fenced {
+			return false, err
+		}
+	}
+	if dryRun {
+		r.fences = append(r.fences, bulk.Fence{Prefix: m.Prefix, Fence: consulmount.Fence{Keyspace: m.Keyspace, Phase: consulmount.InEventual}})
+		t.Conn.Notef("keyspace %s would serve the Consul keys under %q", m.Keyspace, m.Prefix)
+		return true, nil
+	}
+	return r.move(ctx, m, served == m.Prefix)
+}
+
+// move mounts m. If the cluster refuses, the keys stay where Consul's clients read them now: in the
+// eventual keyspace if that is serving, and otherwise in the strong one.
+func (r *Route) move(ctx context.Context, m describe.Mount, serving bool) (mounted bool, err error) {
+	t := r.target
+	_, refusal := t.Conn.Call(ctx, &client.Call{Op: client.OpMoveConsulPrefix, Keyspace: m.Keyspace, Key: m.Strong + "/" + m.Prefix})
+	if r.fences, err = t.Fences(ctx, 0); err != nil {
+		return false, errors.Join(refusal, err)
+	}
+	if refusal == nil {
+		t.Conn.Notef("keyspace %s serves the Consul keys under %q", m.Keyspace, m.Prefix)
+		return true, nil
+	}
+	if errors.Is(refusal, client.ErrUnknownOutcome) || r.fences.Protect(m.Prefix) {
+		return false, refusal
+	}
+	t.Conn.Notef("warning: cannot move the Consul prefix %q to keyspace %s: %s; to move it later, run '%s'",
+		m.Prefix, m.Keyspace, display.Printable(refusal.Error()), consulmount.MoveCommand(m.Keyspace, m.Strong, m.Prefix))
+	if serving {
+		r.omitted = append(r.omitted, m.Prefix)
+	}
+	return serving, nil
+}
+
+// hasKeys reports whether t has a key with the prefix.
+func hasKeys(ctx context.Context, t *bulk.Target, prefix string) (bool, error) {
+	if t.Absent && t.Strong == nil {
+		return false, nil
+	}
+	for _, err := range t.Keyspace.List(ctx, prefix, &client.ListOptions{Limit: 1, KeysOnly: true}) {
+		return err == nil, err
+	}
+	return false, nil
+}

@@ -1,0 +1,233 @@
+package commands
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/model/program"
+)
+
+// A consulBed is a single server with a Consul endpoint. Its prefix app/ moves to the keyspace config.
+type consulBed struct {
+	*testbed
+	t           *testing.T
+	api, consul string
+}
+
+func newConsulBed(t *testing.T, bed *testbed, name string) *consulBed {
+	a := bed.newAgent(name)
+	at := a.sys.machine.Host.Addr(8500)
+	a.withFlags("--server", "--bootstrap-servers", name, "--consul", at).start()
+	return &consulBed{bed, t, a.http, at}
+}
+
+// run runs a command that must succeed, and returns its result.
+func (b *consulBed) run(command string) result {
+	b.t.Helper()
+	r := b.meshkv(append(strings.Fields(command), "--addr", b.api)...)
+	if r.code != codeOK {
+		b.t.Fatalf("%s: exit code %d:\n%s%s", command, r.code, r.stdout, r.stderr)
+	}
+	return r
+}
+
+func (b *consulBed) move(over bool) {
+	b.t.Helper()
+	prefix := "none"
+	if over {
+		prefix = "app/"
+	}
+	b.run("keyspace set config --consul-prefix " + prefix)
+}
+
+// write puts the entries KEY=VALUE:FLAGS through the endpoint, and deletes those that are only a KEY.
+func (b *consulBed) write(entries string) {
+	b.t.Helper()
+	for entry := range strings.FieldsSeq(entries) {
+		key, rest, isPut := strings.Cut(entry, "=")
+		value, flags, _ := strings.Cut(rest, ":")
+		method := http.MethodDelete
+		if isPut {
+			method, key = http.MethodPut, key+"?flags="+flags
+		}
+		req, err := http.NewRequest(method, "http://"+b.consul+"/v1/kv/"+key, strings.NewReader(value))
+		if err != nil {
+			b.t.Fatal(err)
+		}
+		resp, err := b.httpClient(b.consul).Do(req)
+		if err != nil || resp.StatusCode != http.StatusOK {
+			b.t.Fatalf("%s %s: %v, %v", method, key, resp, err)
+		}
+		resp.Body.Close()
+	}
+}
+
+// want checks all keys that Consul's clients see, in the form that write takes.
+func (b *consulBed) want(entries string) {
+	b.t.Helper()
+	var pairs []struct {
+		Key   string
+		Value []byte
+		Flags uint64
+	}
+	if err := json.Unmarshal([]byte(consulGet(b.t, b.testbed, b.consul, "/v1/kv/?recurse")), &pairs); err != nil {
+		b.t.Fatal(err)
+	}
+	var got []string
+	for _, p := range pairs {
+		got = append(got, fmt.Sprintf("%s=%s:%d", p.Key, p.Value, p.Flags))
+	}
+	if !slices.Equal(got, strings.Fields(entries)) {
+		b.t.Fatalf("Consul's keys are\n%s, want\n%s", strings.Join(got, " "), entries)
+	}
+}
+
+func (b *consulBed) now() string {
+	time.Sleep(2 * time.Second)
+	defer time.Sleep(2 * time.Second)
+	return time.Now().UTC().Format(time.RFC3339)
+}
+
+// savedKeys has the folder, and keys on both sides of its stored name.
+const savedKeys = "app/=f:1 app/a=old:2 app/b=old:3 app/c=same:4 app/~z=old:5 other=old:6"
+
+// Restore and import put Consul's keys where the prefix is now, wherever it was when they were saved.
+func TestFileRepairsFollowConsulPrefix(t *testing.T) {
+	const (
+		mistake = "app/ app/a app/b=new:7 app/c=same:8 app/new=new:9 app/~z other"
+		missing = "app/=f:1 app/a=old:2 app/b=new:7 app/c=same:8 app/new=new:9 app/~z=old:5 other=old:6"
+		merged  = "app/=f:1 app/a=old:2 app/b=old:3 app/c=same:4 app/new=new:9 app/~z=old:5 other=old:6"
+	)
+	repairs := map[string]string{
+		"restore BACKUP --wins missing":        missing,
+		"restore BACKUP --wins backup":         merged,
+		"restore BACKUP --wins backup --exact": savedKeys,
+		"import --all EXPORT":                  merged,
+	}
+	// Each letter is a place of the prefix, strong or eventual. The files are written at the bar.
+	for _, places := range []string{"s|e", "se|", "se|s", "ses|e"} {
+		for _, command := range slices.Sorted(maps.Keys(repairs)) {
+			t.Run(places+" "+command, func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					b, backup, want := newConsulBed(t, bed, "host-1"), filepath.Join(t.TempDir(), "backup"), repairs[command]
+					b.write(savedKeys)
+					var export string
+					for _, place := range places[1:] {
+						if place != '|' {
+							b.move(place == 'e')
+							continue
+						}
+						b.run("backup " + backup)
+						export = writeFile(t, b.run("export --all").stdout)
+					}
+					b.write(mistake)
+					command := strings.NewReplacer("BACKUP", backup, "EXPORT", export).Replace(command)
+					if places == "se|s" && strings.HasPrefix(command, "import") {
+						b.run("keyspace thaw config")
+					}
+					before := consulGet(t, bed, b.consul, "/v1/kv/?recurse")
+					b.run(command + " --dry-run")
+					if after := consulGet(t, bed, b.consul, "/v1/kv/?recurse"); after != before {
+						t.Fatalf("a dry run has changed %s to %s", before, after)
+					}
+					for range 2 {
+						r := b.run(command)
+						if places == "s|e" && strings.Contains(command, "--exact") { // the backup lacks config
+							r.expect(t, codeOK, `skipped "new"`)
+							want = merged
+						}
+						b.want(want)
+					}
+					b.write("app/a=written:0")
+				})
+			})
+		}
+	}
+}
+
+func TestRestoreOfOneSideOfConsulPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b, dir := newConsulBed(t, bed, "host-1"), t.TempDir()
+		b.write("app/a=old:2 other=old:0")
+		b.move(true)
+		b.run("backup " + dir + "/all")
+		b.run("backup --keyspaces consul " + dir + "/strong")
+		strong, eventual := writeFile(t, b.run("export consul").stdout), writeFile(t, b.run("export config").stdout)
+
+		b.write("app/a=new:3 app/b=new:4")
+		b.run("import config " + eventual)
+		b.want("app/a=old:2 app/b=new:4 other=old:0")
+		b.write("app/a=old:5")
+		b.run("keyspace freeze config")
+		b.run("keyspace rollback config " + eventual)
+		b.run("keyspace thaw config")
+		b.want("app/a=old:2 other=old:0")
+
+		// A file without the prefix's keys deletes none of them.
+		b.move(false)
+		b.write("app/a=new:3 app/b=new:4")
+		b.run("restore "+dir+"/strong --wins backup --exact").expect(t, codeOK, "import consul/app/ FILE")
+		b.run("import consul "+strong+" --prune").expect(t, codeOK, "import consul/app/ FILE")
+		b.want("app/a=new:3 app/b=new:4 other=old:0")
+		b.run("import consul/app/ " + eventual)
+		b.want("app/a=old:2 app/b=new:4 other=old:0")
+		b.write("app/a")
+		b.run("restore " + dir + "/all --keyspaces consul --wins missing")
+		b.want("app/a=old:2 app/b=new:4 other=old:0")
+
+		// A prefix that the command names is pruned where it is now.
+		b.move(true)
+		b.run("import consul/app/ " + eventual + " --prune")
+		b.want("app/a=old:2 other=old:0")
+	})
+}
+
+func TestNewClusterGetsConsulPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		old, backup := newConsulBed(t, bed, "old"), filepath.Join(t.TempDir(), "backup")
+		old.write(savedKeys)
+		old.move(true)
+		old.run("keyspace freeze config")
+		old.run("backup " + backup)
+		export := writeFile(t, old.run("export --all").stdout)
+		for i, command := range []string{"restore " + backup, "import --all " + export} {
+			b := newConsulBed(t, bed, fmt.Sprint("new-", i))
+			b.run(command+" --dry-run").expect(t, codeOK, "would serve")
+			b.run(command)
+			b.want(savedKeys)
+			b.run("keyspace info config -o json").expect(t, codeOK, `"consul_prefix"`, `"frozen"`)
+		}
+	})
+}
+
+// Version 0.5 restores a fence over the current keys, and the endpoint then advises a move.
+func TestMoveKeepsKeysBehindRestoredFence(t *testing.T) {
+	for _, over := range []bool{true, false} {
+		t.Run(fmt.Sprint("over=", over), func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=old:1")
+				b.move(true)
+				b.move(false)
+				b.write("app/a=current:2 app/b=current:3")
+				fence := program.Step{Op: program.OpSet, Key: program.FenceKey + "app/", Value: []byte(`{"keyspace":"config","phase":"in-eventual"}`), LockIndex: program.FenceMark}
+				conn := bulk.Conn{Caller: bed.dial(b.api, "")}
+				if _, err := conn.StrongCall(t.Context(), "consul", &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: []program.Step{fence}}}); err != nil {
+					t.Fatal(err)
+				}
+				b.move(over)
+				b.write("app/c=next:0")
+				b.want("app/a=current:2 app/b=current:3 app/c=next:0")
+			})
+		})
+	}
+}
