@@ -56,6 +56,13 @@ func excess(a, b crdt.Total) crdt.Total {
 
 func negated(t crdt.Total) crdt.Total { return crdt.Total{Plus: t.Minus, Minus: t.Plus} }
 
+// add adds the parts of other to t.
+func (t tally) add(other tally) {
+	for series, total := range other {
+		t[series] = sum(t[series], total)
+	}
+}
+
 // number returns the value of the counter. It reports false if a read would overflow.
 func (t tally) number() (int64, bool) {
 	var all crdt.Total

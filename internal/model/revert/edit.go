@@ -15,8 +15,7 @@ type Edit struct {
 	Add    []crdt.Cell // to be written with new dots
 
 	expect []*crdt.Cell // the live cells on which the plan is based
-	paths  []string     // the elements that expect covers; nil for the whole key
-	kind   crdt.Kind    // of those elements
+	scope  *scope       // what expect covers; nil for the whole key
 
 	corrections tally // the running totals that correct a counter
 	incremented bool  // they need a base; see crdt.Draft.Increment
@@ -105,31 +104,64 @@ func copyOf(c *crdt.Cell) crdt.Cell {
 	return restored
 }
 
+// withoutKeyTTL returns cells, but copies of those that carry the deadline of their key.
+func withoutKeyTTL(cells []*crdt.Cell) []*crdt.Cell {
+	bare := slices.Clone(cells)
+	for i, c := range bare {
+		if c.Flags&crdt.FlagKeyTTL != 0 {
+			bare[i] = new(copyOf(c))
+		}
+	}
+	return bare
+}
+
 // Holds reports whether the key, or each element that e changes, still has the cells on which
 // the plan was based.
 func (e *Edit) Holds(cells crdt.Cells) bool {
 	var live []*crdt.Cell
-	if e.paths == nil {
+	switch {
+	case e.scope == nil:
 		live = cells.ByKey(e.Key)
-	} else if top := cells.Top(e.Key); top != nil && top.Kind != e.kind {
+	case e.replaced(cells):
 		return false
-	}
-	for _, path := range e.paths {
-		live = cells.ByPath(live, e.Key, path)
+	default:
+		for _, path := range e.scope.paths {
+			live = cells.ByPath(live, e.Key, path)
+		}
+		live = slices.DeleteFunc(live, func(c *crdt.Cell) bool { return !isElement(c) })
 	}
 	return len(live) == len(e.expect) && !slices.ContainsFunc(e.expect, func(c *crdt.Cell) bool { return cells.ByDot(c.Dot) == nil })
 }
 
+// A scope limits an [Edit] to some elements of a set or map.
+type scope struct {
+	paths []string
+	kinds kindSet      // of the elements that the plan has seen
+	heads []*crdt.Cell // the key's other live cells
+}
+
+// replaced reports whether a write since the plan has changed the type of the key, or the deadline
+// that e sets. e must have a scope.
+func (e *Edit) replaced(cells crdt.Cells) (replaced bool) {
+	cells.Descend(e.Key, func(c *crdt.Cell) bool { // annotations come first
+		known := e.scope.kinds.has(c.Kind) || slices.ContainsFunc(e.scope.heads, hasDot(c.Dot))
+		replaced = !known && (e.setExpiry || !isExpiry(c))
+		return !replaced && c.Annotation()
+	})
+	return replaced
+}
+
 // Grows reports whether e may increase the size of the key.
-func (e *Edit) Grows() bool {
-	growth := 0
+func (e *Edit) Grows() bool { return e.growth() > 0 || len(e.corrections) > 0 && len(e.expect) == 0 }
+
+func (e *Edit) growth() (growth int) {
 	for i := range e.Add {
 		growth += size(&e.Add[i])
 	}
 	for _, c := range e.Remove {
 		growth -= size(c)
 	}
-	return growth > 0 || len(e.corrections) > 0 && len(e.expect) == 0
+	return growth
 }
 
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.

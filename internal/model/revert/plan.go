@@ -2,18 +2,20 @@
 // modes: the caller presents a version of a strong key as a register.
 //
 // The planner walks back through the changes of the key. It reverts the newest unbroken run of
-// selected changes, and only if no other change follows that run. The elements of a set or map
-// without a key TTL are independent, so each element is planned on its own. A plan is empty if the
-// key already has the value from before the run, which makes an undo repeatable. An earlier undo
-// and the changes that it has reverted cancel out, so they do not count as following the run.
+// selected changes, and only if no other change follows that run. The elements of a set or map are
+// independent, so each element is planned on its own, and so is the key's deadline. A plan is empty
+// if the key already has the value from before the run, which makes an undo repeatable. An earlier
+// undo and the changes that it has reverted cancel out, so they do not count as following the run.
+//
+// [Key] plans a key in memory. An [Outline] plans a set or map of any size from a stream of elements.
 package revert
 
 import (
 	"cmp"
 	"iter"
 	"maps"
+	"math"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/undo"
@@ -36,6 +38,9 @@ const (
 	Unselected Choice = iota
 	Selected
 	Unknown // the history lacks the author or the time that would decide
+	// Late is a step that has arrived within the selected period, but was made before it. It stays
+	// in effect, as if it had arrived in time.
+	Late
 )
 
 // A Plan is what an undo does with one key.
@@ -49,133 +54,105 @@ type Plan struct {
 	// separately, they hold only those that Edit changes.
 	Have, Want Value
 	Exists     bool // the key has a visible value now
+	// Merged is set if Skipped is undo.Added. It is the plan that keeps the later adds.
+	Merged *Plan
 }
 
 // Key returns the plan for a key, given its live cells and its changes, newest first. It holds
-// only the cells of a few states of the key in memory, however many changes there are.
+// the cells of a few states of the key in memory, and every element that has changed.
 func Key(live []*crdt.Cell, steps iter.Seq[Step], nowMs int64) Plan {
-	w := newWalk(live)
+	w := walk{whole: newUnit(live, false), nowMs: nowMs, mixed: !onlyElements(live)}
 	for step := range steps {
 		w.back(step)
 	}
-	if w.byElement && len(w.elements) > 0 {
-		return w.planElements(nowMs)
+	if w.outline != nil && w.outline.byElement() {
+		return w.planElements()
 	}
-	return w.whole.plan(nowMs)
+	p := w.whole.plan(nowMs)
+	if w.merger != nil && p.Skipped == undo.Changed && !w.whole.overtaken() {
+		p = w.merger.offer(p, &w.whole.state, nowMs)
+	}
+	p.Skipped = cmp.Or(p.Skipped, w.whole.lateReason())
+	return p
 }
 
 // A walk goes back through the changes of a key, both as a whole and element by element. Only at
 // the end does it know which of the two applies.
 type walk struct {
-	whole     unit
-	byElement bool      // all cells so far are independent elements of one kind
-	kind      crdt.Kind // of those elements
+	nowMs  int64
+	whole  unit
+	merger *merger // nil unless the key is a counter, or the newest change has deleted one
+	begun  bool    // back has been called
+
+	mixed     bool     // the key has had a value that is not a set or map
+	outline   *Outline // nil if mixed, and before the first change
 	livePaths map[string][]*crdt.Cell
 	elements  map[string]*unit
 }
 
-func newWalk(live []*crdt.Cell) *walk {
-	w := &walk{whole: newUnit(live, false), byElement: true}
-	w.noteKinds(live)
-	return w
-}
-
-func (w *walk) noteKinds(cells []*crdt.Cell) {
-	for _, c := range cells {
-		if w.kind = cmp.Or(w.kind, c.Kind); c.Kind != w.kind || !isElement(c) || c.Flags&crdt.FlagKeyTTL != 0 {
-			w.byElement, w.elements = false, nil
-		}
-	}
-}
-
 func isElement(c *crdt.Cell) bool { return c.Kind == crdt.KindSet || c.Kind == crdt.KindMap }
+
+func isExpiry(c *crdt.Cell) bool { return c.Kind == crdt.KindExpiry }
+
+// onlyElements reports whether cells can all belong to a set or map.
+func onlyElements(cells []*crdt.Cell) bool {
+	return !slices.ContainsFunc(cells, func(c *crdt.Cell) bool { return !isElement(c) && !isExpiry(c) })
+}
 
 func (w *walk) back(step Step) {
 	whole := w.whole.state.resolve(step)
+	if !w.begun {
+		w.begun, w.merger = true, newMerger(w.whole.live, whole, w.nowMs)
+	}
+	if w.merger != nil {
+		w.merger.back(whole, &w.whole.state)
+	}
 	w.whole.back(whole)
-	if w.noteKinds(whole.removed); !w.byElement {
+	w.mixed = w.mixed || !onlyElements(whole.removed)
+	if w.mixed {
+		w.outline, w.elements = nil, nil
 		return
 	}
-	if w.elements == nil {
+	if w.outline == nil {
+		w.outline = NewOutline(w.whole.live, w.nowMs)
 		w.livePaths, w.elements = byPath(w.whole.live), make(map[string]*unit)
 	}
+	w.outline.back(whole)
 	added, removed := byPath(whole.added), byPath(whole.removed)
-	for _, c := range slices.Concat(whole.added, whole.removed) {
+	changed := maps.Clone(added)
+	maps.Copy(changed, removed)
+	for path := range changed {
+		if w.elements[path] == nil {
+			w.elements[path] = new(newUnit(w.livePaths[path], true))
+		}
 		part := whole
-		if part.added, part.removed = added[c.Path], removed[c.Path]; part.added == nil && part.removed == nil {
-			continue
-		}
-		delete(added, c.Path)
-		delete(removed, c.Path)
-		if w.elements[c.Path] == nil {
-			u := newUnit(w.livePaths[c.Path], true)
-			w.elements[c.Path] = &u
-		}
-		w.elements[c.Path].back(part)
+		part.added, part.removed = added[path], removed[path]
+		w.elements[path].back(part)
 	}
 }
 
+// byPath groups the elements among cells, without the deadline of their key.
 func byPath(cells []*crdt.Cell) map[string][]*crdt.Cell {
 	paths := make(map[string][]*crdt.Cell)
-	for _, c := range cells {
-		paths[c.Path] = append(paths[c.Path], c)
+	for _, c := range withoutKeyTTL(cells) {
+		if isElement(c) {
+			paths[c.Path] = append(paths[c.Path], c)
+		}
 	}
 	return paths
 }
 
 // planElements combines the plans of the elements.
-func (w *walk) planElements(nowMs int64) Plan {
-	p := Plan{Exists: valueOf(w.whole.live, nowMs, false).Kind != 0, Have: Value{Kind: w.kind}, Want: Value{Kind: w.kind}}
-	if w.whole.unknown {
-		p.Skipped = undo.Unknown
-	}
-	paths := slices.Sorted(maps.Keys(w.elements))
-	plans, staying := make([]Plan, len(paths)), maps.Clone(w.livePaths)
-	for i, path := range paths {
-		if plans[i] = w.elements[path].plan(nowMs); plans[i].Action == undo.Delete {
-			delete(staying, path)
+func (w *walk) planElements() Plan {
+	paths := slices.AppendSeq(slices.Collect(maps.Keys(w.livePaths)), maps.Keys(w.elements))
+	slices.Sort(paths)
+	c := w.outline.newCombiner(math.MaxInt)
+	for _, path := range slices.Compact(paths) {
+		p := part{path: path, live: w.livePaths[path]}
+		if u := w.elements[path]; u != nil {
+			p.Plan = u.plan(w.nowMs)
 		}
+		c.add(p)
 	}
-	fields := slices.Sorted(maps.Keys(staying))
-	for i, part := range plans {
-		if part.Action == undo.Put && w.kind == crdt.KindMap && nests(paths[i], fields) {
-			part = Plan{Skipped: undo.Changed}
-		}
-		if p.Skipped = cmp.Or(p.Skipped, part.Skipped); part.Action == "" {
-			continue
-		}
-		p.Action = undo.Put
-		p.Have.Parts, p.Want.Parts = append(p.Have.Parts, part.Have.Parts...), append(p.Want.Parts, part.Want.Parts...)
-		e := &p.Edit
-		e.Key, e.kind, e.paths = part.Edit.Key, w.kind, append(e.paths, paths[i])
-		e.expect, e.Remove, e.Add = append(e.expect, part.Edit.expect...), append(e.Remove, part.Edit.Remove...), append(e.Add, part.Edit.Add...)
-	}
-	if p.Action != "" && len(staying)+len(p.Edit.Add) == 0 {
-		p.Action = undo.Delete
-	}
-	for _, path := range p.Edit.paths {
-		delete(staying, path)
-	}
-	p.Have.Others, p.Want.Others = len(staying), len(staying)
-	return p
-}
-
-// nests reports whether one of the sorted paths of a map is nested under path, or the reverse. A
-// field cannot be both a value and a map.
-func nests(path string, sorted []string) bool {
-	next, found := slices.BinarySearch(sorted, path)
-	if found {
-		next++
-	}
-	if next < len(sorted) && strings.HasPrefix(sorted[next], path) {
-		return true
-	}
-	fields := crdt.FieldsOf(path)
-	for depth := 1; depth < len(fields); depth++ {
-		parent, _ := crdt.FieldPath(fields[:depth]...) // a prefix of a valid path is valid
-		if _, found := slices.BinarySearch(sorted, parent); found {
-			return true
-		}
-	}
-	return false
+	return c.finish()
 }

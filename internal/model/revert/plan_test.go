@@ -21,6 +21,10 @@ type replica struct {
 	nowMs int64
 	steps []Step // newest first
 	ops   []*crdt.Op
+
+	merge    bool // plan merges later adds
+	outlined bool // undo uses an Outline
+	maxEdits int  // if not 0, such an undo stops after so many edits
 }
 
 func newReplica(t rapid.TB, inc crdt.Inc) *replica {
@@ -66,19 +70,40 @@ func (r *replica) receive(choice Choice, from *replica) {
 	r.record(choice)
 }
 
-func (r *replica) plan() Plan { return Key(r.Cells().ByKey(key), slices.Values(r.steps), r.nowMs) }
-
-func (r *replica) undo() Plan {
-	p := r.plan()
-	if p.Action != "" {
-		if !p.Edit.Holds(r.Cells()) {
-			r.t.Fatal("a fresh edit does not hold")
-		}
-		for w := range p.Edit.Drafts() {
-			r.do(Unselected, w)
-		}
+func (r *replica) plan() Plan {
+	if r.outlined {
+		_, s, _ := r.outline()
+		return s.Plan
+	}
+	p := Key(r.Cells().ByKey(key), slices.Values(r.steps), r.nowMs)
+	if r.merge && p.Merged != nil {
+		return *p.Merged
 	}
 	return p
+}
+
+func (r *replica) undo() Plan {
+	if r.outlined {
+		return r.undoOutlined()
+	}
+	p := r.plan()
+	if p.Action != "" {
+		r.apply(p.Edit)
+	}
+	return p
+}
+
+func (r *replica) apply(e Edit) {
+	if !e.Holds(r.Cells()) {
+		r.t.Fatal("a fresh edit does not hold")
+	}
+	older := len(r.steps)
+	for w := range e.Drafts() {
+		r.do(Unselected, w)
+	}
+	for i := range len(r.steps) - older {
+		r.steps[i].ByUndo = true
+	}
 }
 
 func (r *replica) String() string {
@@ -149,18 +174,28 @@ func TestPlans(t *testing.T) {
 		"set with a new type": {writes{add("a")}, writes{del}, writes{put("c", 0)}, 0, "c", undo.Changed},
 		"field became a map":  {writes{field("a"), field("b")}, writes{del}, writes{field("a.x")}, 0, "a.x=v b=v", undo.Changed},
 		"map became a field":  {writes{field("a.x")}, writes{field("a")}, nil, 0, "a.x=v", ""},
+		"map with a TTL":      {writes{field("a"), expire(9000), field("x")}, writes{del}, writes{field("c")}, 0, "a=v c=v x=v until 9000", ""},
+		"set with a new TTL":  {writes{add("x"), expire(4000)}, writes{del}, writes{add("c"), expire(9000)}, 5000, "c x until 9000", ""},
+		"set expired since":   {writes{add("a"), expire(2000)}, writes{del}, writes{add("c")}, 3000, "c", undo.Changed},
+		"TTL changed since":   {writes{add("a")}, writes{expire(8000)}, writes{expire(9000)}, 0, "a until 9000", undo.Changed},
+		"TTL beside an add":   {writes{add("a")}, writes{expire(8000)}, writes{add("c")}, 0, "a c", ""},
+		"busy counter":        {writes{increment(10)}, writes{del}, writes{increment(1)}, 0, "counter 1", undo.Added},
+		"counter reset since": {writes{count(10)}, writes{count(5)}, writes{reset, count(1)}, 0, "counter 1", undo.Changed},
 		"incremented value":   {writes{put("10", 0), increment(5)}, writes{del}, nil, 0, "counter 15", ""},
 	} {
-		r := newReplica(t, 1)
-		r.do(Unselected, c.before...)
-		r.do(Selected, c.selected...)
-		r.do(Unselected, c.after...)
-		r.nowMs = max(r.nowMs, c.nowMs)
-		if p := r.undo(); r.String() != c.want || p.Skipped != c.skipped {
-			t.Errorf("%s: got %q, skipped for %q; want %q, %q", name, r, p.Skipped, c.want, c.skipped)
-		}
-		if p := r.plan(); p.Action != "" {
-			t.Errorf("%s: a second undo would %s", name, p.Action)
+		for _, outlined := range []bool{false, true} {
+			r := newReplica(t, 1)
+			r.outlined = outlined && c.skipped != undo.Added // only Key merges
+			r.do(Unselected, c.before...)
+			r.do(Selected, c.selected...)
+			r.do(Unselected, c.after...)
+			r.nowMs = max(r.nowMs, c.nowMs)
+			if p := r.undo(); r.String() != c.want || p.Skipped != c.skipped {
+				t.Errorf("%s, outlined %v: got %q, skipped for %q; want %q, %q", name, outlined, r, p.Skipped, c.want, c.skipped)
+			}
+			if p := r.plan(); p.Action != "" {
+				t.Errorf("%s, outlined %v: a second undo would %s", name, outlined, p.Action)
+			}
 		}
 	}
 }

@@ -12,13 +12,14 @@ import (
 // expires from the elements, which may be many.
 type state struct {
 	heads    []*crdt.Cell
-	elements map[crdt.Dot]*crdt.Cell
+	elements map[crdt.Dot]*crdt.Cell // also log entries and erased cells
+	outlined bool                    // the state omits the elements of sets and maps
 }
 
 func (s *state) add(c *crdt.Cell) {
 	switch {
-	case s.find(c.Dot) != nil:
-	case !isElement(c) && c.Kind != crdt.KindLog:
+	case s.outlined && isElement(c), s.find(c.Dot) != nil:
+	case !isElement(c) && c.Kind != crdt.KindLog && c.Kind != 0:
 		s.heads = append(s.heads, c)
 	case s.elements == nil:
 		s.elements = map[crdt.Dot]*crdt.Cell{c.Dot: c}
@@ -103,7 +104,7 @@ func (ch change) isEphemeral() bool {
 // deadline.
 func (ch change) renewal() (deadline int64, ok bool) {
 	values := func(cells []*crdt.Cell) []*crdt.Cell {
-		return slices.DeleteFunc(slices.Clone(cells), func(c *crdt.Cell) bool { return c.Kind == crdt.KindExpiry })
+		return slices.DeleteFunc(slices.Clone(cells), isExpiry)
 	}
 	for _, c := range ch.added {
 		deadline = max(deadline, c.Expires)

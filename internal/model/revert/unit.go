@@ -26,6 +26,7 @@ type unit struct {
 	earlier bool         // there are selected changes before the run
 	tainted bool         // one of them has written a value that is in target
 	unknown bool         // some change may or may not be selected
+	late    bool         // some change is Late
 
 	restored   *Value // the value that the newest change, an undo, has written; nil once that is found
 	restoredMs int64  // the time of that undo
@@ -45,6 +46,10 @@ func newUnit(live []*crdt.Cell, element bool) unit {
 
 // back takes the next older change.
 func (u *unit) back(ch change) {
+	if ch.choice == Late {
+		u.late = u.late || !u.state.isCleanup(ch) && !ch.isEphemeral()
+		return
+	}
 	if u.rest != nil {
 		u.rest.back(ch)
 	}
@@ -105,14 +110,20 @@ func (u *unit) extendRun(ch change) {
 	} else {
 		u.renewed, u.changed = 0, true
 	}
+	u.totals = appendDeleted(u.totals, ch)
+}
+
+// appendDeleted appends the running totals that ch has deleted, unless totals has their paths.
+func appendDeleted(totals []*crdt.Cell, ch change) []*crdt.Cell {
 	if slices.ContainsFunc(ch.added, isTotal) {
-		return // an add or a reset
+		return totals // an add or a reset
 	}
 	for _, c := range ch.removed {
-		if isTotal(c) && !slices.ContainsFunc(u.totals, hasPath(c.Path)) {
-			u.totals = append(u.totals, c)
+		if isTotal(c) && !slices.ContainsFunc(totals, hasPath(c.Path)) {
+			totals = append(totals, c)
 		}
 	}
+	return totals
 }
 
 // isTotal reports whether c holds one writer's running total of a counter, or the totals at the
@@ -125,35 +136,61 @@ func hasPath(path string) func(*crdt.Cell) bool {
 	return func(c *crdt.Cell) bool { return c.Path == path }
 }
 
-// plan must be called after the last call of back.
-func (u *unit) plan(nowMs int64) (p Plan) {
+// lateReason returns undo.Late if a late change stays in effect, and otherwise "".
+func (u *unit) lateReason() undo.Reason {
+	if u.late {
+		return undo.Late
+	}
+	return ""
+}
+
+// before returns the cells before the run. It must be called after the last call of back.
+func (u *unit) before() []*crdt.Cell {
+	if !u.ended {
+		u.target, u.ended = u.state.cells(), true
+	}
+	return u.target
+}
+
+// lastDeadline returns the deadline to restore, given the one before the run. A value whose owner
+// kept renewing it gets its last deadline. If the run has only changed the deadline, that may be the
+// mistake, so the earlier deadline applies unless it has passed.
+func (u *unit) lastDeadline(earlier, nowMs int64) int64 {
+	if earlier != 0 && (u.changed || passed(earlier, nowMs)) {
+		return max(earlier, u.renewed)
+	}
+	return earlier
+}
+
+// compare returns a plan without an action. It reports false if there is no value to return to.
+func (u *unit) compare(nowMs int64) (p Plan, ok bool) {
 	p.Have = valueOf(u.live, nowMs, u.element)
-	if p.Exists = p.Have.Kind != 0; u.unknown {
+	p.Exists = p.Have.Kind != 0
+	if u.unknown {
 		p.Skipped = undo.Unknown
 	}
 	if !u.found {
-		return p
+		return p, false
 	}
-	if !u.ended {
-		u.target = u.state.cells()
-	}
-	if slices.ContainsFunc(u.target, func(c *crdt.Cell) bool { return c.Kind == 0 }) {
+	if slices.ContainsFunc(u.before(), func(c *crdt.Cell) bool { return c.Kind == 0 }) {
 		p.Skipped = undo.Erased
-		return p
+		return p, false
 	}
 	p.Want = valueOf(u.target, u.thenMs, u.element)
-	// A value whose owner kept renewing it gets its last deadline. If the run has only changed the
-	// deadline, that may be the mistake, so the earlier deadline applies unless it has passed.
-	if p.Want.Deadline != 0 && (u.changed || passed(p.Want.Deadline, nowMs)) {
-		p.Want.Deadline = max(p.Want.Deadline, u.renewed)
-	}
+	p.Want.Deadline = u.lastDeadline(p.Want.Deadline, nowMs)
 	if !p.Want.single {
 		p.Want.Parts = withoutExpired(p.Want.Parts, p.Have.Parts, nowMs)
 	}
 	if accumulated := accumulates(p.Have) || accumulates(p.Want); u.tainted || u.earlier && accumulated {
 		p.Skipped = cmp.Or(p.Skipped, undo.Changed)
 	}
-	if p.Have.equal(p.Want) {
+	return p, true
+}
+
+// plan must be called after the last call of back.
+func (u *unit) plan(nowMs int64) Plan {
+	p, ok := u.compare(nowMs)
+	if !ok || p.Have.equal(p.Want) {
 		return p
 	}
 	reason := u.obstacle(p.Have, p.Want, nowMs)

@@ -74,8 +74,10 @@ func (v Value) equal(other Value) bool {
 	case v.single:
 		return v.ephemeral == other.ephemeral && sameContent(v.Parts[0], other.Parts[0])
 	}
-	return slices.EqualFunc(v.Parts, other.Parts, func(a, b *crdt.Cell) bool { return sameContent(a, b) && ownDeadline(a) == ownDeadline(b) })
+	return slices.EqualFunc(v.Parts, other.Parts, sameElement)
 }
+
+func sameElement(a, b *crdt.Cell) bool { return sameContent(a, b) && ownDeadline(a) == ownDeadline(b) }
 
 // ownDeadline returns when an element expires by a TTL of its own, or 0.
 func ownDeadline(c *crdt.Cell) int64 {

@@ -1,0 +1,290 @@
+package revert
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// A merger plans how to revert the selected changes of a counter that others have added to since.
+// The counter gets the value before the oldest selected change, plus the unselected adds after it.
+//
+// It walks back through the changes in spans, which are series of changes with the same role, and
+// stops at an unselected change that is not an add, such as a delete.
+type merger struct {
+	live   []*crdt.Cell
+	newest []*crdt.Cell // live, and the cells that the newest change has removed
+
+	role     role  // of the current span
+	after    Value // the counter after the current span
+	oldestMs int64 // the time of the oldest change so far
+	expireMs int64 // the time of the oldest unselected change of the deadline so far, or 0
+	stopped  bool
+	earlier  bool // a selected change precedes the stop
+
+	totals []*crdt.Cell // the running totals that selected changes have deleted
+	ledger ledger
+	result *mergeResult // as of the oldest selected span so far
+}
+
+// maxOpenRepairs is how many unexplained repairs a merger passes.
+const maxOpenRepairs = 64
+
+// A role says what a merge does with a change.
+type role uint8
+
+const (
+	roleNone    role = iota
+	roleMistake      // a selected change
+	roleAdd          // an unselected add
+	roleRepair       // an unselected change by an undo
+)
+
+// A ledger sums up the spans so far. Its numbers may wrap around, because they are only compared.
+type ledger struct {
+	adds     tally
+	appeared map[crdt.Dot]bool // the series whose first cell an unselected add has written
+
+	open    []repair // those that are not explained yet, newest first
+	dropped int64    // the sum of the adds that repairs have reverted
+}
+
+// A repair is a change by an undo or a restore. The history does not say which changes it has
+// reverted. The mistakes or adds before it explain it once their sum is the opposite of its amount.
+type repair struct{ amount, mistaken, added int64 }
+
+// A mergeResult describes the oldest selected span, and what has happened since.
+type mergeResult struct {
+	before      Value
+	adds        tally // without those that repairs have reverted
+	unexplained bool  // some repair may have reverted the mistakes, or the adds
+	expireMs    int64
+}
+
+// newMerger returns nil unless the live cells are a counter, or the newest change has deleted one.
+func newMerger(live []*crdt.Cell, newest change, nowMs int64) *merger {
+	if !slices.ContainsFunc(live, isCounter) && !slices.ContainsFunc(newest.removed, isCounter) {
+		return nil
+	}
+	have := valueOf(live, nowMs, false)
+	if have.Kind != crdt.KindCounter && have.Kind != 0 || have.overflows {
+		return nil
+	}
+	m := &merger{live: live, newest: slices.Concat(live, newest.removed), after: have}
+	m.ledger = ledger{adds: make(tally), appeared: make(map[crdt.Dot]bool)}
+	return m
+}
+
+func isCounter(c *crdt.Cell) bool { return c.Kind == crdt.KindCounter }
+
+// back takes the next older change. s must be the state after it.
+func (m *merger) back(ch change, s *state) {
+	if ch.choice == Late {
+		return
+	}
+	before := state{heads: slices.Clone(s.heads), outlined: true}
+	before.back(ch)
+	if before.isCleanup(ch) {
+		return
+	}
+	next := roleOf(ch, before.heads)
+	if next != m.role && !m.stopped {
+		m.endSpan(s)
+	}
+	m.stopped = m.stopped || next == roleNone
+	if m.stopped {
+		m.earlier = m.earlier || next == roleMistake
+		return
+	}
+	m.role, m.oldestMs = next, ch.atMs
+	if next == roleMistake {
+		m.noteDeleted(ch)
+	} else if slices.ContainsFunc(ch.added, isExpiry) {
+		m.expireMs = ch.atMs
+	}
+}
+
+// roleOf returns roleNone for a change that supersedes the earlier ones.
+func roleOf(ch change, before []*crdt.Cell) role {
+	if ch.choice == Selected {
+		return roleMistake
+	}
+	res := crdt.ResolveCells(before)
+	foreign := func(c *crdt.Cell) bool { return !isCounter(c) && !isExpiry(c) }
+	lost := func(c *crdt.Cell) bool {
+		return !slices.ContainsFunc(ch.added, hasPath(c.Path)) && res.Visible(c, ch.atMs, crdt.OwnerAlive) == crdt.Shown
+	}
+	switch {
+	case ch.choice == Unknown, slices.ContainsFunc(ch.added, foreign), slices.ContainsFunc(ch.removed, lost):
+		return roleNone
+	case ch.byUndo:
+		return roleRepair
+	}
+	return roleAdd
+}
+
+// noteDeleted takes the totals that a mistake has deleted. If a writer that missed the delete has
+// continued its total, only the excess over the deleted total is an add.
+func (m *merger) noteDeleted(ch change) {
+	m.totals = appendDeleted(m.totals, ch)
+	deleted := appendDeleted(nil, ch)
+	if len(deleted) == 0 {
+		return
+	}
+	totals, _ := crdt.ResolveCells(deleted).CounterTotals(slices.Values(deleted), func(*crdt.Cell) bool { return true })
+	for series, total := range totals {
+		if m.ledger.appeared[series] {
+			m.ledger.adds[series] = excess(m.ledger.adds[series], total)
+			delete(m.ledger.appeared, series)
+		}
+	}
+}
+
+// endSpan adds the current span to the ledger. s must be the state before the span.
+func (m *merger) endSpan(s *state) {
+	if m.role == roleNone {
+		return
+	}
+	before, ok := numberOf(s, m.oldestMs)
+	l, change := &m.ledger, m.after.Number-before.Number
+	switch {
+	case !ok && m.role == roleMistake:
+		m.result = nil
+	case !ok:
+	case m.role == roleAdd:
+		ok = l.noteAdds(before.tally, m.after.tally)
+	case m.role == roleRepair:
+		l.note(repair{amount: change})
+	default:
+		l.note(repair{mistaken: change})
+	}
+	m.after, m.stopped = before, !ok || len(l.open) > maxOpenRepairs
+	if ok && m.role == roleMistake {
+		m.result = &mergeResult{before: before, adds: maps.Clone(l.adds), unexplained: len(l.open) > 0, expireMs: m.expireMs}
+		if l.dropped != 0 {
+			m.result.adds.add(tallyOf(-l.dropped))
+		}
+	}
+}
+
+// numberOf returns the value of s as a counter. It reports false unless s is empty, a counter, or a
+// plain value that an increment could add to.
+func numberOf(s *state, atMs int64) (v Value, ok bool) {
+	if len(s.elements) > 0 {
+		return v, false
+	}
+	v = valueOf(s.heads, atMs, false)
+	if v.Kind != crdt.KindRegister {
+		return v, v.Kind == 0 || v.Kind == crdt.KindCounter && !v.overflows
+	}
+	text := string(v.Parts[0].Value)
+	n, err := strconv.ParseInt(text, 10, 64)
+	v.Number, v.tally = n, tallyOf(n)
+	return v, err == nil && strconv.FormatInt(n, 10) == text && !v.ephemeral
+}
+
+// noteAdds takes a span of adds. It reports false if the counter has expired within the span.
+func (l *ledger) noteAdds(before, after tally) bool {
+	for series, total := range before {
+		if excess(total, after[series]) != (crdt.Total{}) {
+			return false
+		}
+	}
+	var span repair
+	for series, total := range after {
+		gain := excess(total, before[series])
+		if gain == (crdt.Total{}) {
+			continue
+		}
+		if isCorrection(series) { // anti-entropy has dropped the repair's author, or a restore wrote it
+			span.amount += int64(gain.Plus - gain.Minus)
+			continue
+		}
+		l.adds[series] = sum(l.adds[series], gain)
+		span.added += int64(gain.Plus - gain.Minus)
+		if _, existed := before[series]; !existed {
+			l.appeared[series] = true
+		}
+	}
+	l.note(span)
+	return true
+}
+
+// note takes by how much a span has changed the counter, and settles the repairs that this explains.
+func (l *ledger) note(span repair) {
+	if span.amount != 0 {
+		l.open = append(l.open, repair{amount: span.amount})
+	}
+	for len(l.open) > 0 {
+		r := &l.open[len(l.open)-1]
+		r.mistaken += span.mistaken
+		r.added += span.added
+		switch -r.amount {
+		case r.mistaken:
+			span = repair{added: r.added}
+		case r.added:
+			span = repair{mistaken: r.mistaken}
+			l.dropped += r.added
+		case r.added + r.mistaken:
+			span = repair{}
+			l.dropped += r.added
+		default:
+			return
+		}
+		l.open = l.open[:len(l.open)-1]
+	}
+}
+
+// offer returns p, a plan that skips some change, together with the merged plan if there is one. s
+// must be the state before the oldest change.
+func (m *merger) offer(p Plan, s *state, nowMs int64) Plan {
+	if !m.stopped {
+		m.endSpan(s)
+	}
+	if m.result == nil || m.result.before.Kind == 0 && len(m.result.adds) == 0 {
+		return p
+	}
+	merged := m.plan(p.Have, nowMs)
+	switch {
+	case merged.Action != "":
+		p.Skipped, p.Merged = undo.Added, &merged
+	case merged.Skipped == "":
+		return merged
+	}
+	return p
+}
+
+func (m *merger) plan(have Value, nowMs int64) Plan {
+	r := m.result
+	want := Value{Kind: crdt.KindCounter, Deadline: r.before.Deadline, tally: r.adds}
+	want.incremented = slices.ContainsFunc(m.newest, func(c *crdt.Cell) bool { return isCounter(c) && c.Annotation() })
+	want.tally.add(r.before.tally)
+	var fits bool
+	want.Number, fits = want.tally.number()
+	if r.expireMs != 0 {
+		want.Deadline = have.Deadline
+	}
+	p := Plan{Have: have, Want: want, Exists: have.Kind != 0}
+	if m.earlier {
+		p.Skipped = undo.Changed
+	}
+	switch {
+	case !fits, passed(r.before.Deadline, cmp.Or(r.expireMs, nowMs)):
+		p.Skipped = undo.Changed
+	case have.equal(want):
+	case r.unexplained:
+		p.Skipped = undo.Changed
+	default:
+		u := unit{live: m.live, target: m.newest, totals: m.totals}
+		edit, reason := u.edit(have, want, nowMs)
+		if reason == "" {
+			p.Action, p.Edit = undo.Put, edit
+		}
+		p.Skipped = cmp.Or(reason, p.Skipped)
+	}
+	return p
+}
