@@ -25,11 +25,12 @@ type Run struct {
 	Author                   string
 	FirstAdded, EndAdded     int
 	FirstRemoved, EndRemoved int
+	Newest                   HLC // the latest timestamp of the ops
 }
 
 // attribute notes that op has changed the cells from the given indexes on.
 func (c *Changes) attribute(op *Op, added, removed int) {
-	run := Run{op.Dot.Inc, op.Author, added, len(c.Added), removed, len(c.Removed)}
+	run := Run{op.Dot.Inc, op.Author, added, len(c.Added), removed, len(c.Removed), op.HLC}
 	if run.EndAdded == added && run.EndRemoved == removed {
 		return
 	}
@@ -37,6 +38,7 @@ func (c *Changes) attribute(op *Op, added, removed int) {
 		last := &c.Runs[n-1]
 		if adjacent := last.EndAdded == added && last.EndRemoved == removed; adjacent && last.Inc == run.Inc && last.Author == run.Author {
 			last.EndAdded, last.EndRemoved = run.EndAdded, run.EndRemoved
+			last.Newest = max(last.Newest, run.Newest)
 			return
 		}
 	}

@@ -78,6 +78,13 @@ func (u Undo) Cells(key string) []*crdt.Cell {
 	return u.k.index.ByKey(key)
 }
 
+// CellsAt returns the live cells of key that have the given path.
+func (u Undo) CellsAt(key, path string) []*crdt.Cell {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	return u.k.index.ByPath(nil, key, path)
+}
+
 // AppendCells appends the live cells of a few keys that have the prefix and are >= from. next is
 // the key with which to continue, or empty.
 func (u Undo) AppendCells(cells []*crdt.Cell, prefix, from string) (_ []*crdt.Cell, next string) {

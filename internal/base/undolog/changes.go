@@ -2,6 +2,8 @@ package undolog
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/author"
@@ -14,24 +16,60 @@ type Change struct {
 	Author author.Author
 	Writer crdt.Inc // 0 if unknown
 	// Before and After are sorted by path. Of a key with more than MaxCells cells, they hold an
-	// arbitrary MaxCells+1.
-	Before, After []*crdt.Cell
+	// arbitrary few, and LargeBefore or LargeAfter is true.
+	Before, After           []*crdt.Cell
+	LargeBefore, LargeAfter bool
 }
 
-// MaxCells limits the cells of a [Change], so that a change of a large set costs little.
-const MaxCells = 64
+const (
+	// MaxCells limits the cells of a [Change], so that a change of a large set costs little.
+	MaxCells = 64
+	// sampleCells is how many cells a Change has of a larger key.
+	sampleCells = 4
+)
 
-func (s cellSet) sample() []*crdt.Cell {
-	if len(s) <= MaxCells {
-		return s.sorted()
+// The flags of a record that holds a Change.
+const (
+	flagLargeBefore = 1 << iota
+	flagLargeAfter
+)
+
+// sample returns the cells for a Change, and reports whether they are only a few.
+func (t *Timeline) sample() (cells []*crdt.Cell, large bool) {
+	t.thin()
+	if len(t.cells) <= MaxCells && t.omitted == 0 {
+		return t.cells.sorted(), false
 	}
-	some := make(cellSet)
-	for dot, c := range s {
-		if some[dot] = c; len(some) > MaxCells {
+	some := make(cellSet, sampleCells)
+	for dot, c := range t.cells {
+		some[dot] = c
+		if len(some) == sampleCells {
 			break
 		}
 	}
-	return some.sorted()
+	return some.sorted(), true
+}
+
+// thin bounds the cells of a large key. It keeps the oldest elements, which are the last to go on
+// the way back, so the cells are complete again long before a Change has room for them.
+func (t *Timeline) thin() {
+	const keep = 64 * MaxCells
+	cells := t.Live
+	switch {
+	case t.cells == nil && len(cells) > 2*keep:
+		cells = slices.Clone(cells)
+	case len(t.state()) > 2*keep:
+		cells = slices.Collect(maps.Values(t.cells))
+	default:
+		return
+	}
+	slices.SortFunc(cells, func(a, b *crdt.Cell) int {
+		if a.Annotation() != b.Annotation() { // they decide whether the elements are visible
+			return b.Compare(a)
+		}
+		return a.Compare(b)
+	})
+	t.cells, t.omitted = setOf(cells[:keep]), t.omitted+len(cells)-keep
 }
 
 // Changes calls visit for up to limit changes that match q, newest first, until it returns false.
@@ -61,7 +99,7 @@ func (l *Log) Changes(ctx context.Context, q Query, from *Cursor, limit int, liv
 		}
 		d := s.pop()
 		r := d.record()
-		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells()}) {
+		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells(), r.flags&flagLargeBefore != 0, r.flags&flagLargeAfter != 0}) {
 			sc.next, next = cursor, &cursor
 		} else {
 			s.commit()
@@ -93,16 +131,24 @@ func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live)
 	keys := newScan(scanID{log: sc.log, query: sc.query, kind: scanChangedKeys})
 	defer keys.sorter.close()
 	_, err := keys.walk(ctx, "", floor, live, func(t *Timeline) (bool, error) {
-		after := t.cells.sample()
+		after, largeAfter := t.sample()
 		for step, ok := t.Back(); ok; step, ok = t.Back() {
-			before, cursor := t.cells.sample(), Cursor{step.Position, t.Key}
+			before, largeBefore := t.sample()
+			cursor := Cursor{step.Position, t.Key}
+			var flags uint64
+			if largeBefore {
+				flags |= flagLargeBefore
+			}
+			if largeAfter {
+				flags |= flagLargeAfter
+			}
 			if !step.Unrecorded && (from == nil || newestFirst(*from, cursor) <= 0) {
 				sc.sorter.add(cursor, func(e *encoder) {
-					e.record(&record{at: step.AtMs, writer: step.Writer, author: step.Author, removed: before})
+					e.record(&record{at: step.AtMs, flags: flags, writer: step.Writer, author: step.Author, removed: before})
 					e.cells(after)
 				})
 			}
-			after = before
+			after, largeAfter = before, largeBefore
 		}
 		return true, sc.sorter.err
 	})

@@ -166,6 +166,9 @@ func (l *Log) Append(ch *crdt.Changes, from Source) {
 		if part.author.Node == "" {
 			part.author.Node = l.nodeOf(run.Inc)
 		}
+		if run.FirstAdded == run.EndAdded && run.Inc != from.Self {
+			part.delay = part.at - run.Newest.WallMs()
+		}
 		removed, added = run.EndRemoved, run.EndAdded
 		l.enqueueCells(part, ch.Removed[run.FirstRemoved:removed], ch.Added[run.FirstAdded:added])
 	}

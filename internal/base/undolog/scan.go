@@ -38,6 +38,7 @@ type scan struct {
 	covered   *Coverage
 	erasures  *func(*crdt.Cell) bool // the log's when the scan began
 	idleSince time.Time
+	elements  *Elements // only for scanElements
 }
 
 // A scanID says which page a scan can continue with.
@@ -54,6 +55,7 @@ const (
 	scanAllKeys scanKind = iota
 	scanChangedKeys
 	scanChanges
+	scanElements
 )
 
 // scans holds the scans of a store. A reader whose idle scan was dropped starts a new one.
@@ -72,14 +74,23 @@ func (ss *scans) begin(ctx context.Context, id scanID) (sc *scan, resumed bool, 
 		return nil, false, ctx.Err()
 	}
 	id.query.CatchingUp = false
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	if i := slices.IndexFunc(ss.idle, func(sc *scan) bool { return sc.scanID == id }); i >= 0 {
-		sc = ss.idle[i]
-		ss.idle = slices.Delete(ss.idle, i, i+1)
+	if sc = ss.take(id); sc != nil {
 		return sc, true, nil
 	}
 	return newScan(id), false, nil
+}
+
+// take removes and returns the idle scan with the given ID, or returns nil.
+func (ss *scans) take(id scanID) *scan {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	i := slices.IndexFunc(ss.idle, func(sc *scan) bool { return sc.scanID == id })
+	if i < 0 {
+		return nil
+	}
+	sc := ss.idle[i]
+	ss.idle = slices.Delete(ss.idle, i, i+1)
+	return sc
 }
 
 func newScan(id scanID) *scan {
@@ -93,10 +104,19 @@ func newScan(id scanID) *scan {
 // end releases the slot of sc. If keep is set, sc waits for the next page.
 func (ss *scans) end(sc *scan, keep bool) {
 	defer func() { <-ss.slots }()
+	if keep {
+		ss.park(sc)
+	} else {
+		sc.sorter.close()
+	}
+}
+
+// park makes sc wait for the next page.
+func (ss *scans) park(sc *scan) {
 	free, size := sc.log.store.opts.Space()
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	if !keep || sc.outdated() {
+	if sc.outdated() {
 		sc.sorter.close()
 		return
 	}
@@ -243,11 +263,11 @@ func (sc *scan) walkChunk(chunk []liveKey, end string, visit func(*Timeline) (bo
 	for s.merge(); ; s.commit() {
 		c, changed := s.peek()
 		changed = changed && (end == "" || c.Key < end)
-		t := Timeline{Key: c.Key, sorter: s, gaps: gaps}
+		t := sc.timeline(c.Key, nil, gaps)
 		// In a scan of changed keys, a key that is not in the chunk has changed only just now.
 		wanted := sc.kind == scanAllKeys
 		if len(chunk) > 0 && (!changed || chunk[0].key <= c.Key) {
-			t.Key, t.cells, chunk, wanted = chunk[0].key, setOf(chunk[0].cells), chunk[1:], true
+			t, chunk, wanted = sc.timeline(chunk[0].key, chunk[0].cells, gaps), chunk[1:], true
 		} else if !changed {
 			return "", nil
 		}
@@ -256,9 +276,7 @@ func (sc *scan) walkChunk(chunk []liveKey, end string, visit func(*Timeline) (bo
 				return t.Key, err
 			}
 		}
-		for c, ok := s.peek(); ok && c.Key == t.Key; c, ok = s.peek() {
-			s.skip()
-		}
+		s.skipKey(t.Key)
 	}
 }
 

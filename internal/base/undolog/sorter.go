@@ -205,6 +205,13 @@ func (s *sorter) skip() {
 	s.advance(r)
 }
 
+// skipKey skips the next items that have the given key.
+func (s *sorter) skipKey(key string) {
+	for c, ok := s.peek(); ok && c.Key == key; c, ok = s.peek() {
+		s.skip()
+	}
+}
+
 func (s *sorter) advance(r *run) {
 	if r.offset == r.committed {
 		s.touched = append(s.touched, r)

@@ -22,10 +22,21 @@ type Step struct {
 	// Unrecorded means that the key has evidently changed within a gap, which ends at AtMs. Such a
 	// step has only the added cells that are still known.
 	Unrecorded bool
+
+	recordDelay int64 // see record.delay
+	delay       int64 // of this key alone; set by Back
+}
+
+// MadeBefore reports whether s has been under way for longer than usual, and was made before the
+// given time by its writer's clock. It reports false for a delete that anti-entropy has delivered,
+// whose time is unknown.
+func (s *Step) MadeBefore(atMs int64) bool {
+	dated := len(s.Added) > 0 || s.Author.Node != ""
+	return dated && s.delay > lateMs && s.AtMs-s.delay < atMs
 }
 
 func stepOf(p Position, r *record) Step {
-	s := Step{Position: p, AtMs: r.at, Author: r.author, Writer: r.writer, Revision: r.revision, Removed: r.removed}
+	s := Step{Position: p, AtMs: r.at, Author: r.author, Writer: r.writer, Revision: r.revision, Removed: r.removed, recordDelay: r.delay}
 	for _, id := range r.added {
 		s.Added = append(s.Added, id.dot)
 	}
@@ -38,20 +49,57 @@ func stepOf(p Position, r *record) Step {
 // A Timeline takes one key from the present back to the time of a [Query]. It is valid during the
 // call that receives it.
 type Timeline struct {
-	Key    string
-	cells  cellSet
-	sorter *sorter
-	gaps   []Gap  // those that have not been crossed, oldest first
-	ahead  []Step // the steps that Peek has found; the next one is last
+	Key  string
+	Live []*crdt.Cell // in no particular order; must not be modified
+
+	scan    *scan
+	allGaps []Gap // oldest first
+
+	cells   cellSet      // nil until state is called
+	gaps    []Gap        // those that have not been crossed
+	ahead   []Step       // the steps that Peek has found; the next one is last
+	held    int          // the size of the elements that the key has had so far
+	split   bool         // cells omits the elements; see Split
+	byDot   []*crdt.Cell // the live elements, if split
+	omitted int          // how many cells thin has dropped
+}
+
+// maxHeldBytes is the size of a key's elements at which it counts as large.
+const maxHeldBytes = 1 << 20
+
+func (sc *scan) timeline(key string, live []*crdt.Cell, gaps []Gap) Timeline {
+	return Timeline{Key: key, Live: live, scan: sc, allGaps: gaps, gaps: gaps, held: elementBytes(live)}
+}
+
+func isElement(c *crdt.Cell) bool { return c.Kind == crdt.KindSet || c.Kind == crdt.KindMap }
+
+func elementBytes(cells []*crdt.Cell) (n int) {
+	for _, c := range cells {
+		if isElement(c) {
+			n += sizeOf(c)
+		}
+	}
+	return n
+}
+
+// Large reports whether the key has had too many elements so far to hold them in memory. The caller
+// should then stop going back, and use [Timeline.Split].
+func (t *Timeline) Large() bool { return t.held > maxHeldBytes }
+
+func (t *Timeline) state() cellSet {
+	if t.cells == nil {
+		t.cells = setOf(t.Live)
+	}
+	return t.cells
 }
 
 // Cells returns the key's cells, sorted by path: at first the live ones, and after Back those
 // before that step.
-func (t *Timeline) Cells() []*crdt.Cell { return t.cells.sorted() }
+func (t *Timeline) Cells() []*crdt.Cell { return t.state().sorted() }
 
 // Erased reports whether one of the cells has lost its value to an erasure.
 func (t *Timeline) Erased() bool {
-	for _, c := range t.cells {
+	for _, c := range t.state() {
 		if Erased(c) {
 			return true
 		}
@@ -61,13 +109,8 @@ func (t *Timeline) Erased() bool {
 
 // Peek returns the step that Back would undo.
 func (t *Timeline) Peek() (Step, bool) {
-	if c, ok := t.sorter.peek(); len(t.ahead) == 0 && ok && c.Key == t.Key {
-		d := t.sorter.pop()
-		r := d.record()
-		if d.Failed() {
-			t.sorter.fail(errMalformed)
-		}
-		t.ahead = append(t.ahead, stepOf(c.Position, &r))
+	if c, ok := t.scan.sorter.peek(); len(t.ahead) == 0 && ok && c.Key == t.Key {
+		t.ahead = append(t.ahead, t.pop(c))
 	}
 	for len(t.gaps) > 0 && len(t.ahead) < 2 {
 		g := t.gaps[len(t.gaps)-1]
@@ -85,6 +128,24 @@ func (t *Timeline) Peek() (Step, bool) {
 	return t.ahead[len(t.ahead)-1], true
 }
 
+// pop returns the step at the sorter's next cursor, which may consist of several items.
+func (t *Timeline) pop(at Cursor) Step {
+	s := &t.scan.sorter
+	var whole record
+	for c, ok := at, true; ok && c == at; c, ok = s.peek() {
+		d := s.pop()
+		r := d.record()
+		if d.Failed() {
+			s.fail(errMalformed)
+		}
+		if !whole.empty() {
+			r.removed, r.added = append(whole.removed, r.removed...), append(whole.added, r.added...)
+		}
+		whole = r
+	}
+	return stepOf(at.Position, &whole)
+}
+
 // within infers what has happened to the key in g, from its cells after g and its last step
 // before g.
 func (t *Timeline) within(g Gap) Step {
@@ -93,7 +154,7 @@ func (t *Timeline) within(g Gap) Step {
 		before = t.ahead[0]
 	}
 	s := Step{AtMs: g.ToMs}
-	for dot, c := range t.cells {
+	for dot, c := range t.state() {
 		if c.HLC.WallMs() > g.FromMs && !slices.Contains(before.Added, dot) {
 			s.Added = append(s.Added, dot)
 		}
@@ -112,14 +173,26 @@ func (t *Timeline) Back() (Step, bool) {
 	if !ok {
 		return s, false
 	}
-	if t.ahead = t.ahead[:len(t.ahead)-1]; t.cells == nil {
-		t.cells = make(cellSet)
-	}
+	t.ahead = t.ahead[:len(t.ahead)-1]
+	t.held += elementBytes(s.Removed)
+	cells := t.state()
 	for _, c := range s.Removed {
-		t.cells[c.Dot] = c
+		if !t.split || !isElement(c) {
+			cells[c.Dot] = c
+		}
 	}
+	var newest crdt.HLC
 	for _, dot := range s.Added { // last, because the step may also have removed the cell
-		delete(t.cells, dot)
+		if c := cmp.Or(cells[dot], t.liveElement(dot)); c != nil {
+			newest = max(newest, c.HLC)
+		} else if t.omitted > 0 {
+			t.omitted--
+		}
+		delete(cells, dot)
+	}
+	s.delay = s.recordDelay
+	if newest != 0 {
+		s.delay = min(s.delay, s.AtMs-newest.WallMs())
 	}
 	return s, true
 }
@@ -128,6 +201,16 @@ func (t *Timeline) Back() (Step, bool) {
 func (t *Timeline) Rewind() {
 	for _, ok := t.Back(); ok; _, ok = t.Back() {
 	}
+}
+
+// RewindUnlessLarge is like Rewind, but stops and reports false once the key is [Timeline.Large].
+func (t *Timeline) RewindUnlessLarge() bool {
+	for !t.Large() {
+		if _, ok := t.Back(); !ok {
+			return true
+		}
+	}
+	return false
 }
 
 type cellSet map[crdt.Dot]*crdt.Cell

@@ -28,9 +28,11 @@ const maxCursor = 32 << 10
 type cursor struct {
 	Node     string // the node that has read the earlier pages; empty for the first page
 	AtMs     int64
-	Position undolog.Position // the record of the first change
+	Position undolog.Position // the record of the first change, or the ticket of a large key's elements
 	Key      string           // the first key
 	Skip     int              // how many items of that key the earlier pages have had
+	Done     bool             // the earlier pages have had all of that key
+	Listed   bool             // an earlier page of an undo has listed that key as written
 }
 
 func (c cursor) String() string {

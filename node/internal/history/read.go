@@ -105,6 +105,9 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 func (r *reader) eachKey(ctx context.Context, changedOnly bool, visit func(*undolog.Timeline) (more bool, err error)) error {
 	keys := 0
 	_, coverage, err := r.log.Keys(ctx, r.query, r.start.Key, changedOnly, r.source, func(t *undolog.Timeline) (bool, error) {
+		if r.start.Done && t.Key == r.start.Key {
+			return true, nil
+		}
 		if keys++; keys > pageKeys {
 			r.continueAt(cursor{Key: t.Key})
 			return false, nil
@@ -127,32 +130,47 @@ func (r *reader) nodeOf(by author.Author, writer crdt.Inc) string {
 
 func (r *reader) entry(ctx context.Context) error {
 	r.query.Exact = true
-	return r.eachKey(ctx, false, func(t *undolog.Timeline) (more bool, err error) {
-		if t.Rewind(); t.Erased() {
-			return false, errNoHistory(r.call.Keyspace, "the value that the key had then was erased")
+	return r.eachKey(ctx, false, func(t *undolog.Timeline) (bool, error) {
+		cells, large, err := r.rewind(ctx, t)
+		large.close()
+		if err == nil && t.Erased() {
+			err = errNoHistory(r.call.Keyspace, "the value that the key had then was erased")
 		}
-		if cells := t.Cells(); len(cells) > 0 {
+		if err == nil && len(cells) > 0 {
 			r.Entry, _, err = r.source.Resolve(cells, r.query.AtMs)
 		}
-		return true, err
+		return err == nil, err
 	})
 }
 
 func (r *reader) contents(ctx context.Context) error {
+	if resumed, err := r.resumeContents(); resumed {
+		return err
+	}
 	return r.eachKey(ctx, false, func(t *undolog.Timeline) (bool, error) {
-		if t.Rewind(); t.Erased() {
-			return false, errNoHistory(r.call.Keyspace, fmt.Sprintf("the value that key %q had then was erased; choose a later time or another prefix, or use 'meshkv undo', which skips that key", t.Key))
+		cells, large, err := r.rewind(ctx, t)
+		if err == nil && t.Erased() {
+			err = errNoHistory(r.call.Keyspace, fmt.Sprintf("the value that key %q had then was erased; choose a later time or another prefix, or use 'meshkv undo', which skips that key", t.Key))
 		}
-		cells := t.Cells()
-		if len(cells) == 0 {
-			return true, nil
+		if err != nil || len(cells) == 0 {
+			large.close()
+			return err == nil, err
 		}
 		_, changes, err := r.source.Resolve(cells, r.query.AtMs)
 		if err != nil {
+			large.close()
 			return false, fmt.Errorf("read key %q: %w", t.Key, err)
 		}
+		skip := 0
+		if t.Key == r.start.Key {
+			skip = r.start.Skip
+		}
+		if large != nil {
+			large.expiry = slices.DeleteFunc(changes, func(c client.Change) bool { return c.Verb != client.VerbExpire })
+			return r.addLarge(t.Key, large, skip)
+		}
 		for i, change := range changes {
-			if t.Key == r.start.Key && i < r.start.Skip {
+			if i < skip {
 				continue
 			}
 			if r.full(cursor{Key: t.Key, Skip: i}) {
@@ -184,8 +202,8 @@ func (r *reader) changes(ctx context.Context) error {
 
 // addVisible adds c to the page, unless it has changed only hidden cells.
 func (r *reader) addVisible(c undolog.Change) {
-	before, old := r.describe(c.Before, c.AtMs)
-	after, updated := r.describe(c.After, c.AtMs)
+	before, old := r.describe(c.Before, c.LargeBefore, c.AtMs)
+	after, updated := r.describe(c.After, c.LargeAfter, c.AtMs)
 	unchanged := !before.Version.IsZero() && before.Version == after.Version && before.Expires.Equal(after.Expires)
 	if unchanged || old == nil && updated == nil {
 		return
@@ -198,12 +216,12 @@ func (r *reader) addVisible(c undolog.Change) {
 	r.addChange(change)
 }
 
-// describe returns the value of a key that has the given cells, or nil if it has none.
-func (r *reader) describe(cells []*crdt.Cell, atMs int64) (client.Entry, *client.PastValue) {
+// describe returns the value of a key that has the given cells, or nil if it has none. If large is
+// true, they are only a sample.
+func (r *reader) describe(cells []*crdt.Cell, large bool, atMs int64) (client.Entry, *client.PastValue) {
 	if slices.ContainsFunc(cells, undolog.Erased) {
 		return client.Entry{}, &client.PastValue{Value: []byte(erasedText)}
 	}
-	large := len(cells) > undolog.MaxCells
 	e, changes, err := r.source.Resolve(cells, atMs)
 	switch {
 	case err != nil:
