@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -38,7 +39,8 @@ func (a *app) undoCommand() *cobra.Command {
 			"how to undo it.\n\n" +
 			"It skips and lists the keys that have changed since, and never touches a lock. It also skips logs, bounded counters,\n" +
 			"pushes of 'meshkv files', expired values, and values that are bound to a node or a lease session. In an eventual\n" +
-			"keyspace, it replaces only the selected versions: a write that has not arrived yet survives as a concurrent value.\n\n" +
+			"keyspace, it replaces only the selected versions: a write that has not arrived yet survives as a concurrent value.\n" +
+			"It also skips and lists a write that was made before --since, and only arrived later.\n\n" +
 			"If the history has a gap, or does not say who made a change, the command reverts what it can and exits with code 1.",
 		Example: "  meshkv undo config/app/ --since 10m --deletes --dry-run\n  meshkv undo config --since 14:05 --until 14:07 --client deploy\n" +
 			"  meshkv undo config/greeting --exact --since 1h",
@@ -66,9 +68,11 @@ func (a *app) undoCommand() *cobra.Command {
 	f.BoolVar(&deletes, "deletes", false, "select only deletes, including those of set elements and map fields")
 	f.BoolVar(&o.Request.OneKey, "exact", false, "select only the key PREFIX, and no longer keys")
 	f.BoolVar(&o.Request.NXKeys, "nx-keys", false, nxKeysUsage)
+	f.BoolVar(&o.Request.Merge, "merge", false, "also revert the changes of a counter that has been added to since, and keep those adds")
+	f.BoolVar(&o.Request.Late, "late", false, "also select the changes that arrived after --since, but were made before it by their node's clock")
 	f.BoolVar(&o.DryRun, "dry-run", false, "only show the plan")
 	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys")
+	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys", "merge", "late")
 	return a.bulkClientFlags(cmd)
 }
 
@@ -99,6 +103,7 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 		if err := a.printDifferences(p.Differences, p.DryRun); err != nil {
 			return err
 		}
+		noteRestores(a.stderr, p, o.Request.Rollback)
 		if writes := !p.DryRun && p.Put+p.Deleted > 0; !writes || yes || !a.interactive {
 			return nil
 		}
@@ -160,6 +165,19 @@ func (a *app) notePlan(p transfer.Plan) {
 		fmt.Fprintf(a.stderr, "meshkv: the history lacks the changes %s\n", display.Gap(gap))
 	}
 	a.noteUnreachable(p.Unreachable)
+}
+
+// noteRestores warns that a plan reverts a restore or an import.
+func noteRestores(w io.Writer, p transfer.Plan, rollback bool) {
+	if p.Restores == 0 {
+		return
+	}
+	flag := "--since"
+	if rollback {
+		flag = "--to"
+	}
+	fmt.Fprintf(w, "meshkv: this reverts a restore or an import (%s); to keep it, use %s %s\n",
+		display.Plural(p.Restores, "change"), flag, display.ShellQuote(p.Moment(p.Restored.Add(time.Millisecond))))
 }
 
 func (a *app) noteUnreachable(nodes []string) {

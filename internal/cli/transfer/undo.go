@@ -106,10 +106,23 @@ func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (
 	page, err := reply.Document[client.Past](u.Conn.Call(ctx, &client.Call{Op: op, Keyspace: u.Name(), Key: u.Prefix, Past: o}))
 	if reply.IsUnknownOperation(err) {
 		err = errV04
-	} else if u.request.NXKeys && !u.request.Pinned && errors.Is(err, client.ErrBadRequest) {
-		err = fmt.Errorf("%w (--nx-keys needs version 0.6 at the target node and the servers)", err)
+	} else if flag := newFlag(u.request); flag != "" && !u.request.Pinned && errors.Is(err, client.ErrBadRequest) {
+		err = fmt.Errorf("%w (%s needs version 0.6 at the target node and at those that keep the history)", err, flag)
 	}
 	return page, err
+}
+
+// newFlag returns a flag of r that version 0.5 rejects, or "".
+func newFlag(r undo.Request) string {
+	switch {
+	case r.NXKeys:
+		return "--nx-keys"
+	case r.Merge:
+		return "--merge"
+	case r.Late:
+		return "--late"
+	}
+	return ""
 }
 
 func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
@@ -130,6 +143,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		}
 		p.add(page)
 		p.Late, p.Equal, p.AtStart = max(p.Late, page.Late), p.Equal+page.Undo.Equal, p.AtStart+page.Undo.AtStart
+		p.addRestores(page.Undo)
 		u.Conn.ShowProgress("reading the history: " + display.Keys(p.Put+p.Deleted) + " to restore")
 	}
 	if bounded {

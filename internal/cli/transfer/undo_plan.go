@@ -25,12 +25,16 @@ type Plan struct {
 	UndoTo time.Time `json:"undo_to,omitzero"`
 	Client string    `json:"client,omitempty"`
 
-	Gaps         []client.PastGap `json:"gaps,omitempty"`
-	Unreachable  []string         `json:"unreachable,omitempty"` // nodes whose writes may be missing from the history
-	AtStart      int              `json:"at_start,omitempty"`    // see undo.Result
-	Strong       bool             `json:"-"`
-	Planned      time.Time        `json:"-"` // when Node began the plan
-	OtherClients []string         `json:"-"` // see undo.Result
+	Gaps        []client.PastGap `json:"gaps,omitempty"`
+	Unreachable []string         `json:"unreachable,omitempty"` // nodes whose writes may be missing from the history
+	AtStart     int              `json:"at_start,omitempty"`    // see undo.Result
+	// Restores counts the selected changes that a restore or an import has made. The last was at Restored.
+	Restores int       `json:"restores,omitempty"`
+	Restored time.Time `json:"restored,omitzero"`
+
+	Strong       bool      `json:"-"`
+	Planned      time.Time `json:"-"` // when Node began the plan
+	OtherClients []string  `json:"-"` // see undo.Result
 }
 
 // Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,
@@ -87,15 +91,23 @@ type KeyPlan struct {
 }
 
 // RoutineKind returns "" if even a long list must include d. Otherwise the list needs only a few
-// keys with the same result: those that are written, have expired, or belong to a push.
+// keys with the same result: those that are written, have expired, arrived late, or belong to a push.
 func (d KeyPlan) RoutineKind() string {
 	switch d.reason {
 	case "":
 		return d.Action
-	case undo.Expired, undo.Pushed:
+	case undo.Expired, undo.Late, undo.Pushed:
 		return string(d.reason)
 	}
 	return ""
+}
+
+// addRestores takes the changes by a restore or an import from one page of a plan.
+func (p *Plan) addRestores(r *undo.Result) {
+	p.Restores += r.Restores
+	if last := time.UnixMilli(r.RestoredMs).UTC(); r.Restores > 0 && last.After(p.Restored) {
+		p.Restored = last
+	}
 }
 
 // add takes one page of a plan or of its execution.

@@ -42,6 +42,7 @@ type undoer struct {
 	request *undo.Request // in result
 	sinceMs int64         // the time of the oldest change to select
 	keys    []plannedKey
+	large   *largeKey // the last of keys, if the page writes only a part of it
 	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. A
 	// change that creates a value may then be a restore of that keyspace, and must not be reverted.
 	spansRemoval bool
@@ -66,6 +67,7 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	}
 	u := &undoer{reader: r, keeper: k, result: undo.Result{Request: *o.Undo}, sinceMs: r.start.AtMs}
 	u.request, r.Undo = &u.result.Request, &u.result
+	defer u.closeLarge()
 	if u.request.Rollback {
 		u.sinceMs++
 	}
@@ -85,6 +87,9 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	}
 	if writes {
 		err = u.execute(u.withOwnName(ctx), nil)
+	}
+	if writes && err == nil {
+		u.endLarge()
 	}
 	u.list(writes)
 	return err
@@ -124,6 +129,11 @@ func (u *undoer) pin(ctx context.Context) (err error) {
 
 // plan sets u.keys, and ends the page.
 func (u *undoer) plan(ctx context.Context, writes bool) error {
+	if writes {
+		if resumed, err := u.resumeLarge(); resumed {
+			return err
+		}
+	}
 	countsAll := u.request.Rollback && !writes
 	changedOnly := !u.request.Rollback || writes && u.request.Write.Deletes // a key expires without a change
 	err := u.eachKey(ctx, changedOnly, func(t *undolog.Timeline) (bool, error) {
@@ -133,8 +143,17 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 		} else if u.full(next) {
 			return false, nil
 		}
-		k, selected := u.planKey(t)
+		k, selected, err := u.planKey(ctx, t)
+		if err == nil && u.large != nil {
+			err = u.startLarge(&k, writes)
+		}
+		if err != nil {
+			return false, err
+		}
 		switch {
+		case u.large != nil: // endLarge ends the page
+			u.keys = append(u.keys, k)
+			return false, nil
 		case writes && u.request.Write.Deletes && !u.frees(&k.Write):
 		case k.Action != "" || k.Skipped != "":
 			u.keys, u.bytes = append(u.keys, k), u.bytes+k.size()
@@ -152,36 +171,29 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 }
 
 // planKey also reports whether the key has a selected change.
-func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
+func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey, selected bool, err error) {
 	source := managed.Repair{Source: managed.History, NXKeys: u.request.NXKeys}
 	k.Key, k.strong.repair = t.Key, source
-	convert := func(cells []*crdt.Cell) []*crdt.Cell { return cells }
+	r := stepReader{undoer: u}
 	if u.space != nil {
-		convert = k.strong.convert
+		r.convert = k.strong.convert
 	}
-	live, restored := convert(t.Cells()), false
-	k.Plan = revert.Key(live, func(yield func(revert.Step) bool) {
-		for s, ok := t.Back(); ok; s, ok = t.Back() {
-			if s.AtMs < u.sinceMs {
-				u.result.AtStart++
-				continue
-			}
-			step := revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), ByUndo: isUndo(s.Author.Client), Removed: convert(s.Removed), Added: s.Added}
-			u.noteClient(s.Author.Client)
-			restored = restored || step.Choice == revert.Unknown && u.mayRestore(&s)
-			if selected = selected || step.Choice == revert.Selected; !yield(step) {
-				return
-			}
-		}
-		// A rollback wants the value at its time, even if that had expired before the first change.
-		if u.request.Rollback {
-			yield(revert.Step{AtMs: u.start.AtMs, Choice: revert.Selected})
-		}
-	}, u.Now.UnixMilli())
+	var live []*crdt.Cell
+	if !t.Large() {
+		live = r.cells(t.Live)
+		k.Plan = revert.Key(live, r.steps(t), u.Now.UnixMilli())
+	}
+	if t.Large() {
+		k.Plan, err = u.planLarge(ctx, t, &r)
+	}
+	if u.request.Merge && k.Merged != nil {
+		k.Plan = *k.Merged
+	}
+	selected = r.selected
 	if u.request.Rollback && !selected && k.Skipped != undo.Expired {
 		k.Plan = revert.Plan{Exists: k.Exists}
 	}
-	if restored && k.Skipped == undo.Unknown {
+	if r.afterRemoval && k.Skipped == undo.Unknown {
 		k.Skipped = undo.Restored
 	}
 	if u.space != nil {
@@ -194,7 +206,12 @@ func (u *undoer) planKey(t *undolog.Timeline) (k plannedKey, selected bool) {
 	if k.Skipped == undo.Bound && !k.Exists && k.Want.Deadline > u.Now.UnixMilli() { // the table may have more specific advice
 		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
-	return k, selected
+	u.result.AtStart += r.atStart
+	if k.Action != "" {
+		u.result.Restores += r.restores
+		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
+	}
+	return k, selected, err
 }
 
 // noteClient adds the client of a change to the result, if the request selects another one.
@@ -223,6 +240,8 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 		return revert.Unselected
 	case q.Node != "" && node == "", q.Client != "" && !authored, u.mayRestore(s):
 		return revert.Unknown
+	case !q.Late && !q.Rollback && s.MadeBefore(u.sinceMs):
+		return revert.Late
 	}
 	return revert.Selected
 }

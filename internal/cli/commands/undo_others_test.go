@@ -1,0 +1,107 @@
+package commands
+
+import (
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+)
+
+// cutOff blocks the traffic between a node and its peers. Commands still reach it.
+func (bed *testbed) cutOff(node string, peers ...string) {
+	for _, peer := range peers {
+		bed.cluster.Net.Block(testnet.Route{From: node, To: peer})
+		bed.cluster.Net.Block(testnet.Route{From: peer, To: node})
+	}
+}
+
+func TestUndoMergesLaterAdds(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("counter add ks/views 1000", "set add ks/cart a b", "expire ks/cart 1h")
+		undo := "undo ks --deletes --since " + pause()
+		s.do("del ks/views", "del ks/cart", "counter add ks/views 1", "set add ks/cart c")
+		s.expect(undo, codeOK, `(?s)skip +views .*--merge.*1 put, 0 deleted, 0 equal, 1 skipped`)
+		s.expect("export ks", codeOK, `(?s)"a".*"b".*"c".*"key":"cart","expires"`)
+		s.expect(undo+" --merge", codeOK, "1 put, 0 deleted, 1 equal, 0 skipped")
+		s.do("counter add ks/views 1")
+		s.expect(undo+" --merge", codeOK, "0 put, 0 deleted, 2 equal, 0 skipped")
+		s.expect("counter get ks/views", codeOK, "^1002\n$")
+	})
+}
+
+func TestSameUndoOnBothSidesOfPartition(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		sides := []shell{{bed, all[0]}, {bed, all[1]}}
+		sides[0].do("counter add ks/n 100")
+		nodetest.AwaitConverged(t, "ks", all...)
+		since := pause()
+		sides[0].do("counter add ks/n 5000")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.cutOff("a2", "a1")
+		for _, s := range sides {
+			s.expect("undo ks --since "+since, codeOK, "1 put")
+		}
+		bed.cluster.Net.Heal()
+		nodetest.AwaitConverged(t, "ks", all...)
+		sides[1].expect("counter get ks/n", codeOK, "^100\n$")
+	})
+}
+
+func TestUndoSkipsLateWrites(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+		s, edge := shell{bed, all[0]}, shell{bed, all[2]}
+		s.do("put ks/both old")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.cutOff("a3", "a1", "a2")
+		edge.do("put ks/good 1", "put ks/both good")
+		nodetest.Settle(2 * time.Second)
+		since := " --since " + pause() + "@a1"
+		s.do("put ks/bad 1", "put ks/both bad")
+		edge.do("put ks/remote bad")
+		bed.cluster.Net.Heal()
+		nodetest.AwaitConverged(t, "ks", all...)
+		until := " --until " + pause()
+		s.expect("undo ks"+since+until, codeOK, `(?s)skip +good +1 +\(written before --since.*--late.*1 put, 2 deleted, 0 equal, 2 skipped`)
+		s.values("both=good good=1")
+		s.expect("undo ks"+since+until+" --late", codeOK, `delete +good`)
+	})
+}
+
+// A delete has no cell whose timestamp would date it.
+func TestUndoSkipsLateDelete(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, edge := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/gone old")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.cluster.Net.SetDelay(testnet.Route{From: "a2", To: "a1", Traffic: testnet.Streams}, 3*time.Second)
+		edge.do("del ks/gone")
+		since := " --since " + pause() + "@a1"
+		s.do("put ks/bad 1")
+		nodetest.Settle(5 * time.Second)
+		bed.cluster.Net.Heal()
+		s.expect("undo ks"+since, codeOK, `(?s)skip +gone .*--late.*0 put, 1 deleted`)
+	})
+}
+
+// The mistakes of a node with a slow clock look like late writes. They are listed, and the flag that
+// the list names reverts them.
+func TestUndoListsWritesOfSlowClock(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, slow := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/a old", "put ks/b old")
+		nodetest.Settle(time.Minute)
+		since := " --since " + pause() + "@a1"
+		slow.m.SkewClock(-4 * time.Second)
+		slow.do("put ks/a bad", "del ks/b")
+		nodetest.Settle(time.Second)
+		s.expect("undo ks"+since, codeOK, `(?s)skip +a .*--late.*skip +b .*--late`)
+		s.expect("undo ks --late"+since, codeOK, "2 put")
+		s.values("a=old b=old")
+	})
+}

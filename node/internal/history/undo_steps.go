@@ -1,0 +1,86 @@
+package history
+
+import (
+	"iter"
+	"strings"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/model/revert"
+)
+
+// isRestore reports whether the history records the writes of a restore or an import under this
+// client name.
+func isRestore(name string) bool {
+	last := name[strings.LastIndexByte(name, '+')+1:]
+	command, id, _ := strings.Cut(last, "-")
+	return (command == "restore" || command == "import") && undoID.MatchString(id)
+}
+
+// A stepReader presents the changes of one key to the planner, and notes what the result says
+// about them.
+type stepReader struct {
+	undoer  *undoer
+	convert func([]*crdt.Cell) []*crdt.Cell // nil in an eventual keyspace
+	stepNotes
+}
+
+type stepNotes struct {
+	selected     bool // some change is selected
+	afterRemoval bool // some change may be the restore of a removed keyspace
+	atStart      int  // see undo.Result, also for the other fields
+	restores     int
+	restoredMs   int64
+}
+
+func (r *stepReader) cells(cells []*crdt.Cell) []*crdt.Cell {
+	if r.convert == nil {
+		return cells
+	}
+	return r.convert(cells)
+}
+
+// step reports false for a change at exactly the time of a rollback.
+func (r *stepReader) step(s *undolog.Step) (revert.Step, bool) {
+	if s.AtMs < r.undoer.sinceMs {
+		return revert.Step{}, false
+	}
+	return revert.Step{AtMs: s.AtMs, Choice: r.undoer.choose(s), ByUndo: isUndo(s.Author.Client), Removed: r.cells(s.Removed), Added: s.Added}, true
+}
+
+// note is like step, but also takes notes. It must be called once for each change of the key.
+func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
+	step, ok := r.step(s)
+	if !ok {
+		r.atStart++
+		return step, false
+	}
+	r.undoer.noteClient(s.Author.Client)
+	r.afterRemoval = r.afterRemoval || step.Choice == revert.Unknown && r.undoer.mayRestore(s)
+	r.selected = r.selected || step.Choice == revert.Selected
+	if step.Choice == revert.Selected && isRestore(s.Author.Client) {
+		r.restores++
+		r.restoredMs = max(r.restoredMs, s.AtMs)
+	}
+	return step, true
+}
+
+// origin returns the step that follows the oldest change of a rollback. A rollback wants the value at
+// its time, even if that had expired before the first change.
+func (r *stepReader) origin() (revert.Step, bool) {
+	return revert.Step{AtMs: r.undoer.start.AtMs, Choice: revert.Selected}, r.undoer.request.Rollback
+}
+
+// steps yields the changes of t. It stops early if the key turns out to be large.
+func (r *stepReader) steps(t *undolog.Timeline) iter.Seq[revert.Step] {
+	return func(yield func(revert.Step) bool) {
+		for s, more := t.Back(); more && !t.Large(); s, more = t.Back() {
+			if step, ok := r.note(&s); ok && !yield(step) {
+				return
+			}
+		}
+		if step, ok := r.origin(); ok {
+			yield(step)
+		}
+	}
+}
