@@ -58,7 +58,8 @@ func TestCorrectionAppliesOnce(t *testing.T) {
 				if rapid.Bool().Draw(t, "a mistake of its own") {
 					r.do(Selected, addTo(1<<40))
 				}
-				if p := r.undo(); r.String() != fmt.Sprint("counter ", want) {
+				p := r.undo()
+				if r.String() != fmt.Sprint("counter ", want) {
 					t.Fatalf("before the partition heals: got %s, skipped for %q; want %d", r, p.Skipped, want)
 				}
 			}

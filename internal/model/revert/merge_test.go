@@ -92,7 +92,8 @@ func TestMergeWithUnreachableWriter(t *testing.T) {
 	writer.do(Unselected, count(1))
 	r.receive(Unselected, writer)
 	r.merge = true
-	if r.undo(); r.String() != "counter 1051" {
+	r.undo()
+	if r.String() != "counter 1051" {
 		t.Errorf("got %s", r)
 	}
 }

@@ -159,7 +159,8 @@ func TestDeadlineOfEmptiedSet(t *testing.T) {
 	r.do(Unselected, add("a"), expire(9000))
 	r.do(Selected, remove("a"))
 	r.do(Unselected, del, add("c"))
-	if r.undo(); r.String() != "a c until 9000" {
+	r.undo()
+	if r.String() != "a c until 9000" {
 		t.Errorf("got %s", r)
 	}
 }
