@@ -227,7 +227,7 @@ func (c *Call) Scopes() []Scope {
 		return scopes
 	}
 	switch admin := (Scope{Right: RightAdmin, Keyspace: c.Keyspace}); c.Op {
-	case OpErasure, OpRemovedKeyspaces:
+	case OpErasure, OpRemovedKeyspaces, OpInspectRemoved:
 		return []Scope{admin}
 	case OpReadRemoved:
 		return []Scope{admin, whole}

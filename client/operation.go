@@ -52,6 +52,8 @@ const (
 
 	// OpHandOverHistory copies the history of a keyspace between nodes. Call.Past holds the request; it returns a []byte.
 	OpHandOverHistory Operation = 50
+	// OpHandOverRemoved asks a node to fetch the caller's files of the removed Call.Keyspace. Call.Past holds the request.
+	OpHandOverRemoved Operation = 51
 
 	OpCreateKeyspace  Operation = 129 // creates Call.Keyspace as Call.Spec describes
 	OpRemoveKeyspace  Operation = 130 // removes Call.Keyspace
@@ -87,7 +89,8 @@ const (
 	OpEraseKeyspace    Operation = 155 // executes Client.EraseKeyspace for Call.Keyspace; returns an Erasure
 	OpErasure          Operation = 156 // executes Client.Erasure for Call.Key in Call.Keyspace; returns an Erasure
 	OpRemovedKeyspaces Operation = 157 // lists the restorable removals of Call.Keyspace, or of all keyspaces if that is empty; returns a []RemovedKeyspace
-	OpReadRemoved      Operation = 158 // reads a part of the node's copy of the removed Call.Keyspace; Call.Key is MODE/GENERATION/OFFSET; returns a []byte, which is empty at the end
+	OpReadRemoved      Operation = 158 // reads a part of the node's copy of the removed Call.Keyspace; Call.Key is MODE/GENERATION/OFFSET, or MODE/GENERATION/FILE/OFFSET for another of its files; returns a []byte, which is empty at the end
+	OpInspectRemoved   Operation = 159 // lists the files that the nodes keep of the removed Call.Keyspace; Call.Key is MODE/GENERATION; returns JSON in a []byte
 
 	OpAttest   Operation = 160 // signs Call.Key with the node's key; returns a trust.Attestation as JSON, in a []byte
 	OpVerifier Operation = 161 // describes what the node trusts, unless that has the version Call.Key; returns JSON in a []byte
@@ -141,6 +144,7 @@ var operations = [256]row{
 
 	// Calls between the nodes that keep history.
 	OpHandOverHistory: {"hand over history", op.Read, op.ScopePeers, op.AtNode, op.Long, op.ReqPast, rawBytes, "history", 0},
+	OpHandOverRemoved: {"hand over removed", op.Write, op.ScopePeers, op.AtNode, op.Long, op.ReqPast, noResult, "admin", 0},
 
 	// The service catalog.
 	OpQueryServices:  {"query services", op.Read, op.ScopeService, op.AtNode, op.Long, op.ReqService, document[ServiceResult](), "services", 0},
@@ -166,6 +170,7 @@ var operations = [256]row{
 	OpErasure:          {"erasure", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},
 	OpRemovedKeyspaces: {"removed keyspaces", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[[]RemovedKeyspace](), "admin", 0},
 	OpReadRemoved:      {"read removed", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, rawBytes, "admin", op.Relayable},
+	OpInspectRemoved:   {"inspect removed", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, rawBytes, "admin", 0},
 
 	// Consul's keys in eventual keyspaces.
 	OpMoveConsulPrefix: {"move consul prefix", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, noResult, "admin", 0},

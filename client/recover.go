@@ -85,6 +85,9 @@ type EpochOptions struct {
 	// DryRun changes nothing. StartEpoch then only checks the servers' versions and the
 	// clock, and estimates the number above which new revisions would start.
 	DryRun bool `json:"dry_run,omitempty"`
+	// Shadow creates the keyspace even if an eventual one has its name. That one stays readable with
+	// [EventualSuffix]. Versions before 0.6 ignore the option, and fail with ErrNeedsStrong.
+	Shadow bool `json:"shadow,omitempty"`
 }
 
 // StartEpoch prepares a strong keyspace for a restore, and creates it according to spec

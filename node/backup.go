@@ -60,6 +60,12 @@ type RestoreOptions struct {
 	NoEpoch bool
 	// NoSecurity skips revocations and permissions.
 	NoSecurity bool
+	// NXKeys makes [Node.RestoreKeyspace] include the keys that Redis's SET NX has written with a TTL,
+	// which may be locks.
+	NXKeys bool
+	// LateWrites makes [Node.RestoreKeyspace] only complete an earlier call, with the writes of the nodes
+	// that were unreachable then.
+	LateWrites bool
 	// Timeout limits each request, not the whole restore. Default 10s.
 	Timeout time.Duration
 }

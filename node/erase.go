@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -164,6 +165,12 @@ func (n *Node) executeErasure(ctx context.Context, c *client.Call, fromPeer bool
 			return n.removed.Local(c.Keyspace), nil
 		}
 		return n.RemovedKeyspaces(ctx, c.Keyspace)
+	case client.OpInspectRemoved:
+		kept, err := n.removed.Inspect(ctx, c, fromPeer)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(kept)
 	}
-	return n.removed.Read(c.Keyspace, c.Key)
+	return n.removed.Read(c)
 }

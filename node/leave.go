@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -14,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/subnets"
+	"github.com/meshkv/meshkv/node/internal/removed"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
@@ -105,6 +107,10 @@ func (n *Node) leaveByForce(ctx context.Context) error {
 func (n *Node) depart(ctx context.Context, force bool) error {
 	defer n.abortLeave() // has no effect if the node leaves, because it is stopping then
 	n.end.draining.Store(true)
+	if err := handOverRemoved(ctx, n.removed, force || n.end.deadline.Load() != nil, n.log); err != nil {
+		n.end.draining.Store(n.stopping())
+		return err
+	}
 	undo, err := n.handoff.HandOffAll(ctx) // must precede leaving the mesh, because the handoff uses the mesh's links
 	switch {
 	case err != nil && force:
@@ -126,6 +132,23 @@ func (n *Node) depart(ctx context.Context, force bool) error {
 	n.end.cancel(errStopped) // stop even on error: peers may have received the announcement
 	if err != nil {
 		return fmt.Errorf("leave: this node announced that it is leaving, but the announcement was not confirmed, so other members may report this node as failed: %w", err)
+	}
+	return nil
+}
+
+// handOverRemoved passes on the removed keyspaces that this node keeps. If the node leaves regardless, it
+// only warns of a failure, and saves half of its time for the departure.
+func handOverRemoved(ctx context.Context, k *removed.Keeper, regardless bool, log *slog.Logger) error {
+	if !regardless {
+		return k.HandOver(ctx)
+	}
+	if deadline, limited := ctx.Deadline(); limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	if err := k.HandOver(ctx); err != nil {
+		log.Warn("leaving with the copies of removed keyspaces", "err", err)
 	}
 	return nil
 }

@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/removed"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -24,8 +26,22 @@ func (n *Node) newRemoved() *removed.Keeper {
 		Registry:  n.registry,
 		Directory: n.directory,
 		Forwarder: n.forward,
-		Now:       n.cfg.now,
-		Logger:    n.log,
+		Current: func(name string, mode client.Mode) (uint64, bool) {
+			if mode == client.ModeStrong {
+				e, _ := n.strong.Entry(name)
+				return e.Keyspace.Gen, n.strong.Exists(name)
+			}
+			life, exists := n.replicas.Life(name)
+			return life.Generation, exists
+		},
+		HasReplica: func(id holdings.ID) bool {
+			r := n.replicas.Get(id.Name)
+			return r != nil && r.ID == id
+		},
+		Secured: n.Secured,
+		Leaving: n.end.draining.Load,
+		Now:     n.cfg.now,
+		Logger:  n.log,
 	})
 }
 
@@ -41,6 +57,7 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 	}
 	rm := client.RemovedKeyspace{Name: base, Mode: client.ModeEventual, At: n.cfg.now(), Node: n.cfg.Name}
 	var period time.Duration
+	var seen *crdt.Clock
 	if entry, _ := n.strong.Entry(base); n.strong.Exists(base) && !eventual {
 		if n.strong.Host() == nil { // the server that gets the call knows the period
 			return n.admin.Remove(ctx, base)
@@ -49,6 +66,9 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 		rm.Mode, rm.Generation, rm.Voters, rm.OwnLog = client.ModeStrong, k.Gen, k.Voters, k.Log == ""
 		if r, _ := n.strong.Replica(base); r != nil {
 			rm.Writes = uint64(r.Status().Revision)
+			if err := n.removed.ReserveEarly(system.GenerationOf(&rm), r.View()); err != nil {
+				return err
+			}
 		}
 		id, _ := n.history.StrongID(base)
 		rm.Settings, _ = n.registry.Settings(context.WithoutCancel(ctx), id) // fails only if the context is done
@@ -66,7 +86,8 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 			return err
 		}
 		if r := n.replicas.Get(base); r != nil {
-			rm.Writes = r.Keyspace.Undo().Writes()
+			seen = r.Keyspace.Undo().Clock()
+			rm.Writes = uint64(original.Writes(seen).Len())
 		}
 		rm.Generation, rm.Settings, period = life.Generation, settings, settings.HistoryRetention()
 	}
@@ -75,9 +96,17 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 		return n.removeAndErase(ctx, &system.Erasure{Generation: g, Removed: true, Implied: true})
 	}
 	rm.Until = rm.At.Add(period)
+	if seen != nil {
+		if err := n.registry.PutSeen(g, seen, period); err != nil {
+			return err
+		}
+	}
 	durable := n.writer != nil && g.Mode == client.ModeStrong // an eventual removal follows the record in the same log
 	if err := n.registry.PutRemoval(ctx, &rm, durable); err != nil {
 		return err
+	}
+	if g.Mode == client.ModeStrong { // an eventual keyspace that this one has hidden is not a stub
+		n.removed.MarkDeliberate(base, client.ModeEventual)
 	}
 	return n.remove(ctx, g) // if this fails, RemovedKeyspaces ignores the record
 }
@@ -124,13 +153,15 @@ func (n *Node) RemovedKeyspaces(ctx context.Context, name string) ([]client.Remo
 // tokens are higher than all earlier ones. It ignores o.Keyspaces. In a secured cluster, it works
 // only at a server.
 //
+// The report's warnings list the keys that it has left out, and the nodes that may have further writes.
+//
 // If the name has keys again, set o.Wins or o.As. The error matches client.ErrNotFound if no removal
 // can be undone, and client.ErrUnavailable if no reachable node has a current copy.
 func (n *Node) RestoreKeyspace(ctx context.Context, name string, o *RestoreOptions) (*BackupReport, error) {
 	if o == nil {
 		o = new(RestoreOptions)
 	}
-	options := backup.RemovedOptions{RestoreOptions: o.internal()}
+	options := backup.RemovedOptions{RestoreOptions: o.internal(), NXKeys: o.NXKeys, LateWrites: o.LateWrites}
 	options.Names.AllowStale = "'meshkv keyspace restore --allow-stale'"
 	return n.runBulk(o.Timeout, func(c *bulk.Conn) (*backup.Report, error) { return backup.RestoreRemoved(ctx, c, name, options) })
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,7 +70,7 @@ func TestRestoreRemovedKeyspace(t *testing.T) {
 		}
 		if strong {
 			s := openStrong(t, agent.Node, "ks")
-			if got := must(s.TryLock(ctx, "lock", nil)).Token(); got <= token {
+			if got := must(s.Lock(ctx, "lock", nil)).Token(); got <= token {
 				t.Errorf("got the fencing token %d after %d", got, token)
 			}
 			if blocks := must(s.Allocator("ids").List(ctx)); len(blocks) != 1 || blocks[0] != block {
@@ -306,5 +307,48 @@ func TestRestoreRefusesStaleCopy(t *testing.T) {
 		nodetest.Settle(10 * time.Second)
 		must(all[1].Node.RestoreKeyspace(t.Context(), "ks", nil))
 		awaitValue(t, open(t, all[1], "ks"), "a", "2")
+	})
+}
+
+func TestLeaveHandsOverRemovedKeyspace(t *testing.T) {
+	for name, spec := range keyspaceKinds {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				ctx, old := t.Context(), cluster.Form(nodetest.Shape{Servers: 1})[0]
+				if err := old.Node.CreateKeyspace(ctx, spec); err != nil {
+					t.Fatal(err)
+				}
+				mustPut(t, open(t, old, "ks"), "a", "1", nil)
+				mustRemove(t, old.Node, "ks")
+				nodetest.Settle(5 * time.Second)
+				heir := cluster.Start(node.Config{Name: "heir", Server: true, Join: []string{old.JoinAddr(true)}})
+				nodetest.AwaitReady(t, old, heir)
+				nodetest.Settle(time.Minute)
+				if err := old.Node.Leave(ctx); err != nil {
+					t.Fatal(err)
+				}
+				must(heir.Node.RestoreKeyspace(ctx, "ks", nil))
+				awaitValue(t, open(t, heir, "ks"), "a", "1")
+			})
+		})
+	}
+}
+
+func TestLeaveRefusesToAbandonRemovedKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, all := t.Context(), cluster.Form(nodetest.Shape{Agents: 2})
+		mustPut(t, open(t, all[0], "ks"), "a", "1", nil)
+		all[1].Disk.SetFree(100 << 20)
+		mustRemove(t, all[0].Node, "ks")
+		nodetest.Settle(5 * time.Second)
+		if err := all[0].Node.Leave(ctx); !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "taken: ks") {
+			t.Errorf("got %v, want a refusal that names the keyspace", err)
+		}
+		must(all[0].Node.RestoreKeyspace(ctx, "ks", nil))
+		if err := all[0].Node.LeaveByForce(ctx); err != nil {
+			t.Error(err)
+		}
 	})
 }

@@ -127,7 +127,13 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 			return r, fmt.Errorf("%w: this call is only available to other nodes", client.ErrBadRequest)
 		}
 		r.Document, err = n.history.ServeHandover(ctx, c)
-	case client.OpErase, client.OpEraseKeyspace, client.OpEraseRemoved, client.OpRecordCopy, client.OpErasure, client.OpRemovedKeyspaces, client.OpReadRemoved:
+	case client.OpHandOverRemoved:
+		if !fromPeer {
+			return r, fmt.Errorf("%w: this call is only available to other nodes", client.ErrBadRequest)
+		}
+		err = n.removed.Take(ctx, c)
+	case client.OpErase, client.OpEraseKeyspace, client.OpEraseRemoved, client.OpRecordCopy, client.OpErasure,
+		client.OpRemovedKeyspaces, client.OpReadRemoved, client.OpInspectRemoved:
 		r.Document, err = n.executeErasure(ctx, c, fromPeer)
 	case client.OpKnown:
 		switch {
@@ -139,13 +145,13 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 			r.Document, err = n.replicas.Known(c.Keyspace, c.Life)
 		}
 	default:
-		return n.administerKeyspace(ctx, c)
+		return n.administerKeyspace(ctx, c, fromPeer)
 	}
 	return r, err
 }
 
 // administerKeyspace is the part of execute for the operations that administer one keyspace.
-func (n *Node) administerKeyspace(ctx context.Context, c *client.Call) (r client.Reply, err error) {
+func (n *Node) administerKeyspace(ctx context.Context, c *client.Call, fromPeer bool) (r client.Reply, err error) {
 	switch c.Op {
 	case client.OpSettings:
 		if c.Settings == nil {
@@ -159,7 +165,11 @@ func (n *Node) administerKeyspace(ctx context.Context, c *client.Call) (r client
 		if c.Spec == nil {
 			return r, errNoOptions(c)
 		}
-		err = n.createKeyspace(ctx, *c.Spec)
+		// Endpoints create their strong keyspaces at the first use, without this operation or as peers.
+		deliberate := c.Spec.Mode == client.StrongMode && !fromPeer && !n.strong.IsStrong(c.Spec.Name)
+		if err = n.createKeyspace(ctx, *c.Spec); err == nil && deliberate {
+			n.removed.MarkDeliberate(c.Spec.Name, client.ModeStrong)
+		}
 	case client.OpRemoveKeyspace:
 		err = n.RemoveKeyspace(ctx, c.Keyspace)
 	case client.OpStrongInfo:

@@ -32,6 +32,8 @@ func (n *Node) newStrong() {
 		Seeds:     n.seeds,
 		Drops:     &n.drops,
 		Logger:    n.log,
+
+		Reservations: n.removed.Reservations,
 	})
 	n.mirrors = readreplica.NewMirrors(readreplica.MirrorConfig{
 		Name:      n.cfg.Name,
@@ -126,7 +128,11 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 		if n.strong.IsStrong(spec.Name) {
 			return fmt.Errorf("%w: keyspace %s is strong: choose another name, or export its keys and then remove it, which deletes them on all nodes", client.ErrConflict, spec.Name)
 		}
-		return n.JoinKeyspace(ctx, spec.Name)
+		if err := n.JoinKeyspace(ctx, spec.Name); err != nil {
+			return err
+		}
+		n.removed.MarkDeliberate(spec.Name, client.ModeEventual)
+		return nil
 	case "strong":
 		if n.lacksBootstrap() {
 			return fmt.Errorf("%w: this server has no cluster to join and was not configured to bootstrap one: "+

@@ -269,3 +269,12 @@ func (v *View) Claim(name string, id ClaimID) (h Holder, ok bool) {
 func (v *View) Delays(yield func(name string, h Holder) bool) {
 	v.held.Scan(func(c *claim) bool { return !c.delayed || yield(c.name, c.holder()) })
 }
+
+// Grants calls yield for each granted lock request, with its lock delay in milliseconds. It includes
+// expired holders whose lock delay still blocks the lock.
+func (v *View) Grants(yield func(name string, session LeaseID, delay uint64)) {
+	v.held.Scan(func(c *claim) bool {
+		yield(c.name, c.id.Session, c.delay)
+		return true
+	})
+}

@@ -4,127 +4,140 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"slices"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/internal/base/usererr"
-	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/internal/format/reply"
-)
-
-const (
-	// copyGrace is how long RestoreRemoved waits for a node to start saving a copy, and
-	// maxSaveTime how long it waits for the node to finish.
-	copyGrace        = 3 * time.Second
-	maxSaveTime      = 10 * time.Minute
-	copyPollInterval = 200 * time.Millisecond
 )
 
 // RemovedOptions configure [RestoreRemoved].
 type RemovedOptions struct {
 	RestoreOptions // Keyspaces is ignored
-	// Generation, if not nil, selects one of several removed keyspaces that had the name. Default: the
-	// one that was removed last.
+	// Generation, if not nil, and Mode, if not empty, select one of several removed keyspaces that had
+	// the name. Default: the one that was removed last.
 	Generation *uint64
+	Mode       client.Mode
 	// AllowStale accepts a copy that lacks writes which the keyspace had when it was removed.
 	AllowStale bool
+	// NXKeys also restores the keys that SET NX has written with a TTL, which may be locks.
+	NXKeys bool
+	// LateWrites only completes an earlier restore with the writes of nodes that were unreachable.
+	LateWrites bool
 }
 
-// RestoreRemoved restores a removed keyspace from the most recent copy that a node has kept of it.
+// A removedRestore is the state of one [RestoreRemoved].
+type removedRestore struct {
+	conn    *bulk.Conn
+	opts    RemovedOptions
+	removed *client.RemovedKeyspace
+	kept    original.Inventory
+
+	// These fields are set by openCopy.
+	copy   *Restore
+	part   *Part  // the only one of copy
+	writes uint64 // of copy
+}
+
+// RestoreRemoved restores a removed keyspace from the files that the nodes have kept of it.
 func RestoreRemoved(ctx context.Context, c *bulk.Conn, name string, o RemovedOptions) (*Report, error) {
 	o.Keyspaces = []string{name}
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	removed, err := findRemoved(ctx, c, name, o.Generation)
-	if err != nil {
+	r := &removedRestore{conn: c, opts: o}
+	if err := r.find(ctx, name); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
-	err = &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("restore: no node that answers has a copy of the removed keyspace %s; start the nodes that replicated it. "+
-		"A node keeps no copy if it runs version 0.4 or earlier, or is short of disk space", name)}
-	for _, source := range removed.Copies {
-		if source.Writes < removed.Writes && !o.AllowStale {
-			return nil, &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("restore: the best available copy of %s, at %s, lacks at least %s; start %s, or accept the loss with %s",
-				name, source.Node, display.Plural(int(removed.Writes-source.Writes), "write"), removed.Node, o.Names.AllowStale)}
+	if err := r.openCopy(ctx); err != nil {
+		return nil, err
+	}
+	defer r.copy.Close()
+	if err := r.run(ctx); err != nil {
+		return nil, fmt.Errorf("restore: %w", err)
+	}
+	return r.copy.report, nil
+}
+
+func (o *RemovedOptions) validate() error {
+	switch {
+	case o.Mode != "" && o.Mode != client.ModeEventual && o.Mode != client.ModeStrong:
+		return usererr.Usagef("--mode %q: use eventual or strong", display.Printable(string(o.Mode)))
+	case o.LateWrites && o.Wins != "":
+		return usererr.Usagef("late writes never replace a key that has changed since the restore; omit %s", o.Names.Wins)
+	}
+	return o.RestoreOptions.validate()
+}
+
+// openCopy fetches and verifies the best copy that it can read.
+func (r *removedRestore) openCopy(ctx context.Context) error {
+	removed := r.removed
+	var err error = &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("restore: no node that answers has a copy of the removed keyspace %s; start the nodes that replicated it. "+
+		"A node keeps no copy if it runs version 0.4 or earlier, or is short of disk space", removed.Name)}
+	for _, source := range r.rankedCopies() {
+		if source.Writes < removed.Writes && !r.opts.AllowStale {
+			return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("restore: the best available copy of %s, at %s, lacks at least %s; start %s, or accept the loss with %s",
+				removed.Name, source.Node, display.Plural(int(removed.Writes-source.Writes), "write"), removed.Node, r.opts.Names.AllowStale)}
 		}
-		in := bulk.Input{Path: "the copy at " + source.Node, Reader: &copyReader{read: func(offset int64) ([]byte, error) {
-			c.ShowProgress(fmt.Sprintf("%s: read %s of %s", name, display.Size(offset), display.Size(source.Bytes)))
-			position := fmt.Sprintf("%s/%d/%d", removed.Mode, removed.Generation, offset)
-			return reply.Document[[]byte](c.Call(ctx, &client.Call{Op: client.OpReadRemoved, Keyspace: name, Key: position, Member: source.Node}))
-		}}}
-		var r *Restore
-		r, err = OpenRestore(in, o.RestoreOptions)
-		if c.ShowProgress(""); err == nil {
-			defer r.Close()
-			return r.runRemoved(ctx, c, removed)
+		r.copy, err = OpenRestore(r.input(ctx, original.File{Node: source.Node, Bytes: source.Bytes}), r.opts.RestoreOptions)
+		r.conn.ShowProgress("")
+		if err == nil {
+			r.part, r.writes = r.copy.parts[0], source.Writes
+			// The copy lacks the configuration that only the record of the removal has.
+			saved, description := &r.part.Keyspace, describe.OfRemoved(removed)
+			description.Quota, description.Consul = saved.Quota, saved.Consul
+			saved.Description = description
+			return nil
 		}
 		if ctx.Err() != nil || errors.Is(err, client.ErrDenied) {
 			break
 		}
-		c.Notef("warning: %s", display.Printable(err.Error()))
+		r.conn.Notef("warning: %s", display.Printable(err.Error()))
 	}
-	return nil, err
+	return err
 }
 
-// runRemoved is like Run for a copy, which lacks the configuration that the keyspace had when it was removed.
-func (r *Restore) runRemoved(ctx context.Context, c *bulk.Conn, removed *client.RemovedKeyspace) (*Report, error) {
-	k := &r.parts[0].Keyspace
-	description := describe.OfRemoved(removed)
-	description.Quota, description.Consul = k.Quota, k.Consul
-	k.Description = description
-	return r.Run(ctx, c)
-}
+// name returns the name under which the keyspace is restored.
+func (r *removedRestore) name() string { return r.part.Keyspace.Name }
 
-// findRemoved returns the selected removal, once the nodes have saved their copies.
-func findRemoved(ctx context.Context, c *bulk.Conn, name string, generation *uint64) (*client.RemovedKeyspace, error) {
-	for start := time.Now(); ; {
-		all, err := reply.Document[[]client.RemovedKeyspace](c.Call(ctx, &client.Call{Op: client.OpRemovedKeyspaces, Keyspace: name}))
-		if reply.IsUnknownOperation(err) {
-			return nil, fmt.Errorf("%w: the node runs version 0.4 or earlier, which cannot restore a removed keyspace", client.ErrNotUpgraded)
-		} else if err != nil {
-			return nil, err
-		}
-		i := slices.IndexFunc(all, func(r client.RemovedKeyspace) bool { return generation == nil || r.Generation == *generation })
-		if i < 0 {
-			return nil, &usererr.Error{Cause: client.ErrNotFound, Text: fmt.Sprintf("no removal of keyspace %s can be undone: it was not removed, its history period has ended or was 0, "+
-				"it was erased, or a node of version 0.4 or earlier removed it", name)}
-		}
-		r := &all[i]
-		saving := slices.ContainsFunc(r.Copies, func(c client.RemovedCopy) bool { return c.Saving })
-		current := len(r.Copies) > 0 && r.Copies[0].Writes >= r.Writes
-		if waited := time.Since(start); waited > maxSaveTime || !saving && (current || waited > copyGrace) {
-			r.Copies = slices.DeleteFunc(r.Copies, func(c client.RemovedCopy) bool { return c.Saving })
-			return r, nil
-		}
-		c.ShowProgress(name + ": waiting for the nodes to save their copies")
-		if err := wait.Sleep(ctx, copyPollInterval); err != nil {
-			return nil, err
-		}
+func (r *removedRestore) run(ctx context.Context) error {
+	report := r.copy.report
+	if r.opts.LateWrites {
+		report.add(KeyspaceReport{Name: r.name(), Mode: r.part.Keyspace.Mode, State: StateOccupied})
+		return r.addLateWrites(ctx, &report.Keyspaces[0])
 	}
-}
-
-// A copyReader reads consecutive chunks, until one is empty.
-type copyReader struct {
-	read   func(offset int64) ([]byte, error)
-	offset int64
-	chunk  []byte
-}
-
-func (r *copyReader) Read(b []byte) (n int, err error) {
-	if len(r.chunk) == 0 {
-		if r.chunk, err = r.read(r.offset); err != nil {
-			return 0, err
-		}
-		if len(r.chunk) == 0 {
-			return 0, io.EOF
-		}
+	if err := r.restoreCopy(ctx); err != nil {
+		return err
 	}
-	n = copy(b, r.chunk)
-	r.chunk, r.offset = r.chunk[n:], r.offset+int64(n)
-	return n, nil
+	k := &report.Keyspaces[0]
+	switch {
+	case k.State == StateOccupied && r.opts.Wins == WinsPresent:
+		return nil
+	case r.removed.Mode == client.ModeEventual:
+		return r.addLateWrites(ctx, k)
+	}
+	err := r.addNXKeys(ctx, k)
+	report.Keys = k.Keys
+	return err
+}
+
+// command returns the command that restores the same removal, with further flags.
+func (r *removedRestore) command(flags string) string {
+	if r.opts.As != "" {
+		flags = " --as " + r.opts.As + flags
+	}
+	return restoreCommand(r.removed, flags)
+}
+
+// restoreCommand returns the quoted command that restores a removal, whichever is the last by then.
+func restoreCommand(r *client.RemovedKeyspace, flags string) string {
+	return fmt.Sprintf("'meshkv keyspace restore %s --mode %s --generation %d%s'", r.Name, r.Mode, r.Generation, flags)
+}
+
+// addCounts adds what m has done to k.
+func (k *KeyspaceReport) addCounts(m *bulk.Merger) {
+	k.Put += m.Put
+	k.Deleted += m.Deleted
 }

@@ -53,6 +53,10 @@ type RestoreOptions struct {
 	NoSecurity bool
 	// Names are the names of the options in messages.
 	Names OptionNames
+
+	// RestoreRemoved sets these fields.
+	settings *describe.Policy // overrides what Wins implies
+	shadow   bool             // see client.EpochOptions.Shadow
 }
 
 func (o *RestoreOptions) validate() error {
@@ -188,8 +192,7 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		}
 	}
 	if len(occupied) > 0 && o.Wins == "" {
-		return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("there are already keys in %s, and nothing was changed; choose %s",
-			strings.Join(occupied, ", "), o.Names.WinsChoices)}
+		return errOccupied(strings.Join(occupied, ", "), &o.Names)
 	}
 	// Two steps require admin permission: raising the revision counters (a new epoch), and
 	// restoring permissions and revocations. In a new cluster both steps are essential, so
@@ -245,6 +248,10 @@ func (r *Restore) sources() (file consulroute.File, byPart map[*Part]*consulrout
 		}
 	}
 	return file, byPart
+}
+
+func errOccupied(keyspaces string, names *OptionNames) error {
+	return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("there are already keys in %s, and nothing was changed; choose %s", keyspaces, names.WinsChoices)}
 }
 
 // restoreSecurity restores the pages of a backup's revocations and clients.

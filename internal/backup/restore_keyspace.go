@@ -105,6 +105,8 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 // settingsPolicy applies RestoreOptions.Wins to the settings.
 func (k *keyspaceRestore) settingsPolicy() describe.Policy {
 	switch {
+	case k.opts.settings != nil:
+		return *k.opts.settings
 	case k.opts.Wins == "", k.opts.Wins == WinsBackup:
 		return describe.Replace
 	case k.report.State == StateOccupied:

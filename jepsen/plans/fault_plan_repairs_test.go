@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/operator"
@@ -280,6 +281,9 @@ func (r *faultRun) restoreCluster(s operator.Step) (skipped string) {
 	return ""
 }
 
+// restoreAdvice matches the commands that complete a "keyspace restore".
+var restoreAdvice = regexp.MustCompile(`'meshkv (keyspace restore [^']* --(?:nx-keys|late-writes)[^']*)'`)
+
 // removeAndRestore removes a keyspace by mistake, and restores it. Its applications must find
 // everything again, including what they wrote in between.
 func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
@@ -302,6 +306,14 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 		res = r.attempt(at, "keyspace", "restore", keyspace, "--wins", "missing")
 	}
 	r.require(res)
+	if m := restoreAdvice.FindStringSubmatch(res.stderr); m != nil {
+		if strings.Contains(m[1], "--late-writes") { // it names nodes that must be reachable first
+			r.endLastingFault()
+			r.pass(time.Until(r.faultsEnd))
+			r.checkDigests(operator.Diverged, featureTimeout, r.nodes, r.featureSpaces())
+		}
+		r.succeed(at, strings.Fields(m[1])...)
+	}
 	for _, f := range features {
 		f.enterScope()
 		r.cover(f.name, s)

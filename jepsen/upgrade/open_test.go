@@ -262,6 +262,9 @@ func (s *reopened) checkErasures() {
 		if err != nil || len(removed) != 1 || len(removed[0].Copies) == 0 || removed[0].Copies[0].Writes == 0 {
 			s.t.Errorf("stored removal of %s: got %+v, %v; want one, with a copy of its writes", ks, removed, err)
 		}
+		if r, err := s.server.Node.RestoreKeyspace(s.t.Context(), ks, nil); err != nil || r.Keyspaces[0].Put == 0 {
+			s.t.Errorf("restore the stored removal of %s: got %+v, %v", ks, r, err)
+		}
 	}
 }
 

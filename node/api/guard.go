@@ -203,7 +203,7 @@ func anyNodeMayForward(c *client.Call) bool {
 		return c.Op == client.OpCreateKeyspace
 	}
 	e := c.Epoch
-	if e == nil || e.Floor != 0 {
+	if e == nil || e.Floor != 0 || e.Shadow {
 		return false
 	}
 	// Counters advance by less than one per microsecond, so those of a backup are below its

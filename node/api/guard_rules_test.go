@@ -38,7 +38,7 @@ func TestRulesOfOperations(t *testing.T) {
 	ofCluster := []client.Operation{
 		client.OpLeave, client.OpLeaveByForce, client.OpForceLeave, client.OpDecommission, client.OpTakeBack,
 		client.OpClients, client.OpChangeAccess, client.OpRemoveClient, client.OpRevokeNode, client.OpJoinToken,
-		client.OpRotateAuthority, client.OpInspect, client.OpReload, client.OpKnown, client.OpHandOverHistory, client.OpRecover,
+		client.OpRotateAuthority, client.OpInspect, client.OpReload, client.OpKnown, client.OpHandOverHistory, client.OpHandOverRemoved, client.OpRecover,
 		client.OpBackupSecurity, client.OpRestoreSecurity, client.OpAttest, client.OpVerifier,
 	}
 	forAnyClient := []client.Operation{client.OpKeyspaces, client.OpMembers, client.OpStatus, client.OpHealth,
@@ -60,7 +60,7 @@ func TestRulesOfOperations(t *testing.T) {
 			c.Key = ""
 		}
 		known := !strings.HasPrefix(op.String(), "operation ")
-		if err := all.check(t.Context(), c); errors.Is(err, client.ErrDenied) != (!known || op == client.OpKnown || op == client.OpHandOverHistory || op == client.OpAttest || op == client.OpVerifier) {
+		if err := all.check(t.Context(), c); errors.Is(err, client.ErrDenied) != (!known || op == client.OpKnown || op == client.OpHandOverHistory || op == client.OpHandOverRemoved || op == client.OpAttest || op == client.OpVerifier) {
 			t.Errorf("%v, with all permissions: got %v", op, err)
 		}
 		if err := weak.check(t.Context(), c); !errors.Is(err, client.ErrDenied) && !slices.Contains(forAnyClient, op) {

@@ -43,6 +43,11 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	if err != nil {
 		return client.StrongReply{}, err
 	}
+	admitted, err := s.admit(ctx, c)
+	if admitted == nil {
+		return client.StrongReply{Session: c.Session}, err
+	}
+	c = admitted
 	switch c.Kind {
 	case client.CallTxn:
 		return s.txn(ctx, c, q)

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/internal/model/reservation"
 	"github.com/meshkv/meshkv/node/internal/strongwrite"
 )
 
@@ -21,6 +23,8 @@ type Space struct {
 	name  string
 	r     *replica.Replica
 	level func(nodes ...string) int
+	// reserved is nil if no keyspace has had the name before; see SetReservations.
+	reserved func(reservation.Kind, string) time.Duration
 }
 
 var _ client.Keyspace = (*Space)(nil)
@@ -29,7 +33,7 @@ var _ client.Keyspace = (*Space)(nil)
 // must return the highest protocol version that all members of the cluster support, or
 // 0 if it does not know the version of one of the nodes passed to it.
 func New(name string, r *replica.Replica, level func(nodes ...string) int) *Space {
-	return &Space{name, r, level}
+	return &Space{name: name, r: r, level: level}
 }
 
 // Name implements client.Keyspace.

@@ -127,7 +127,7 @@ func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error
 	if err != nil {
 		return err
 	}
-	undo := "'meshkv keyspace restore' can bring back the keys only within the keyspace's history period."
+	undo := "'meshkv keyspace restore' can bring back the keys only within the keyspace's history period, and if a node has the disk space for a copy."
 	if erase {
 		undo = "This cannot be undone."
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/model/managed"
 )
 
 // writeCopy writes a backup of one keyspace, whose keys and pools the function body writes.
@@ -41,13 +42,32 @@ func writeEventual(w *backup.Writer, contents client.Watch) error {
 	}
 }
 
-// writeStrong writes what a backup saves of a strong keyspace: no locks or lease sessions, and no keys
-// or blocks that end with a lease session.
+func kindOf(e *machine.Entry) managed.Kind {
+	return managed.Classify(managed.Entry{Key: e.Key, Bound: e.Lease != 0, HasTTL: e.Expires != 0, Flags: e.Flags, LockIndex: e.LockIndex})
+}
+
+// writeStrong writes the copy of a strong keyspace. It has no locks or lease sessions, no keys or blocks
+// that end with a lease session, and none of the keys that writeNXKeys writes.
 func writeStrong(w *backup.Writer, v *machine.View) error {
+	err := writeEntries(w, v, func(e *machine.Entry) bool {
+		lease := v.Lease(e.Lease)
+		return kindOf(e) != managed.SetNX && (lease == nil || lease.Options.Release)
+	})
+	for pool := v.PoolAfter(""); pool != nil && err == nil; pool = v.PoolAfter(pool.Name) {
+		err = writePool(w, v, pool)
+	}
+	return err
+}
+
+// writeNXKeys writes the file original.NXKeys.
+func writeNXKeys(w *backup.Writer, v *machine.View) error {
+	return writeEntries(w, v, func(e *machine.Entry) bool { return kindOf(e) == managed.SetNX })
+}
+
+func writeEntries(w *backup.Writer, v *machine.View, include func(*machine.Entry) bool) error {
 	var p client.Portion
 	for e := range v.All() {
-		redisLock := e.LockIndex != 0 && e.Expires != 0 // written by SETNX or SET with NX, and has a TTL
-		if lease := v.Lease(e.Lease); redisLock || lease != nil && !lease.Options.Release {
+		if !include(e) {
 			continue
 		}
 		saved := client.StrongEntry{Key: e.Key, Value: e.Value, ExpiresMillis: e.Expires, Flags: e.Flags, LockIndex: e.LockIndex}
@@ -58,17 +78,10 @@ func writeStrong(w *backup.Writer, v *machine.View) error {
 			p.Add(c)
 		}
 	}
-	if !p.Empty() {
-		if err := w.Packed(p.AppendTo(nil)); err != nil {
-			return err
-		}
+	if p.Empty() {
+		return nil
 	}
-	for pool := v.PoolAfter(""); pool != nil; pool = v.PoolAfter(pool.Name) {
-		if err := writePool(w, v, pool); err != nil {
-			return err
-		}
-	}
-	return nil
+	return w.Packed(p.AppendTo(nil))
 }
 
 func writePool(w *backup.Writer, v *machine.View, p *machine.Pool) (err error) {

@@ -2,8 +2,9 @@
 // them. docs/design/erasure.md has the design.
 //
 // Before a node deletes its replica of a removed keyspace, it saves the last state as a *copy*, in the
-// format of package backup. A copy is readable only while the keyspace registry has a record of the
-// removal. That record expires with the history period, and the copy is deleted soon after.
+// format of package backup, and what that omits in the files of package original. They are readable only
+// while the keyspace registry has a record of the removal. That record expires with the history period,
+// and the files are deleted soon after.
 package removed
 
 import (
@@ -23,6 +24,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/node/internal/capacity"
@@ -30,7 +32,8 @@ import (
 )
 
 // Dir is the subdirectory of the data directory that holds the copies. Their names have the form
-// NAME#MODE#GENERATION#WRITES#ERASED; see position.
+// NAME#MODE#GENERATION#WRITES#ERASED; see position. The other files add #FILE, so version 0.5 deletes
+// them. That is intended, because it could not erase from them.
 const Dir = "removed"
 
 const (
@@ -59,7 +62,13 @@ type position struct {
 	erased int64
 }
 
-// A stored is a copy that is complete, or being written.
+// A file identifies one of the files of a removed keyspace.
+type file struct {
+	system.Generation
+	name original.Name
+}
+
+// A stored is a file that is complete, or being written.
 type stored struct {
 	position
 	size     int64
@@ -78,17 +87,21 @@ type store struct {
 
 	writing iomutex.Mutex // held while a file is written or deleted; acquired before mu
 	mu      sync.Mutex    // protects copies
-	copies  map[system.Generation]stored
+	copies  map[file]stored
 }
 
 // openStore finds the copies in dir, and deletes one that a crash has left incomplete.
 func openStore(dir string, log *slog.Logger) *store {
-	s := &store{dir: dir, space: durable.Space, log: log, lastAmple: time.Now(), copies: make(map[system.Generation]stored)}
+	s := &store{dir: dir, space: durable.Space, log: log, lastAmple: time.Now(), copies: make(map[file]stored)}
 	files, _ := os.ReadDir(dir) // the directory usually does not exist
 	for _, f := range files {
 		parts := strings.Split(f.Name(), "#")
 		info, err := f.Info()
-		if err != nil || len(parts) != 5 {
+		var name original.Name
+		if len(parts) == 6 && parts[5] != "" {
+			parts, name = parts[:5], original.Name(parts[5])
+		}
+		if err != nil || len(parts) != 5 || !name.Valid() {
 			_ = os.Remove(filepath.Join(dir, f.Name())) // the next start tries again
 			continue
 		}
@@ -96,41 +109,45 @@ func openStore(dir string, log *slog.Logger) *store {
 		writes, _ := strconv.ParseUint(parts[3], 10, 64)
 		erased, _ := strconv.ParseInt(parts[4], 10, 64)
 		g := system.Generation{Name: parts[0], Mode: client.Mode(parts[1]), Number: number}
-		s.copies[g] = stored{position: position{writes, erased}, size: info.Size(), recorded: time.Now()}
+		s.copies[file{g, name}] = stored{position: position{writes, erased}, size: info.Size(), recorded: time.Now()}
 	}
 	return s
 }
 
-func (s *store) path(g system.Generation, at position) string {
-	return filepath.Join(s.dir, fmt.Sprintf(nameLayout, g.Name, g.Mode, g.Number, at.writes, at.erased))
+func (s *store) path(f file, at position) string {
+	name := fmt.Sprintf(nameLayout, f.Name, f.Mode, f.Number, at.writes, at.erased)
+	if f.name != original.Copy {
+		name += "#" + string(f.name)
+	}
+	return filepath.Join(s.dir, name)
 }
 
-func (s *store) all() map[system.Generation]stored {
+func (s *store) all() map[file]stored {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.copies)
 }
 
-func (s *store) get(g system.Generation) (stored, bool) {
+func (s *store) get(f file) (stored, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c, ok := s.copies[g]
+	c, ok := s.copies[f]
 	return c, ok
 }
 
-// begin announces a copy that save is going to write. It reports false if the copy exists.
-func (s *store) begin(g system.Generation) bool {
+// begin announces a file that save is going to write. It reports false if the file exists.
+func (s *store) begin(f file) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, exists := s.copies[g]
+	_, exists := s.copies[f]
 	if !exists {
-		s.copies[g] = stored{saving: true}
+		s.copies[f] = stored{saving: true}
 	}
 	return !exists
 }
 
-// save writes or replaces the copy of g. If that fails, an existing copy stays.
-func (s *store) save(g system.Generation, at position, write func(io.Writer) error) error {
+// save writes or replaces f. If that fails, an existing file stays.
+func (s *store) save(f file, at position, write func(io.Writer) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	var memory bytes.Buffer
@@ -139,14 +156,14 @@ func (s *store) save(g system.Generation, at position, write func(io.Writer) err
 	if s.dir == "" {
 		err = write(out)
 	} else {
-		err = s.writeFile(s.path(g, at), out, write)
+		err = s.writeFile(s.path(f, at), out, write)
 	}
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.copies[g] = stored{position: at, size: out.size, data: memory.Bytes(), recorded: time.Now()}
+	s.copies[f] = stored{position: at, size: out.size, data: memory.Bytes(), recorded: time.Now()}
 	return nil
 }
 
@@ -206,24 +223,24 @@ func (s *store) available() int64 {
 	return free - min(diskReserve, size/3)
 }
 
-// open returns the contents of the complete copy of g, and a function that releases them.
-func (s *store) open(g system.Generation) (_ io.ReaderAt, release func() error, err error) {
-	c, ok := s.get(g)
+// open returns the contents of the complete file f, and a function that releases them.
+func (s *store) open(f file) (_ io.ReaderAt, release func() error, err error) {
+	c, ok := s.get(f)
 	switch {
 	case !ok || c.saving:
-		return nil, nil, fmt.Errorf("%w: this node has no copy of the removed keyspace %s", client.ErrNotFound, g.Name)
+		return nil, nil, fmt.Errorf("%w: this node has no copy of the removed keyspace %s", client.ErrNotFound, f.Name)
 	case s.dir == "":
 		return bytes.NewReader(c.data), func() error { return nil }, nil
 	}
-	f, err := os.Open(s.path(g, c.position))
-	return f, f.Close, err
+	contents, err := os.Open(s.path(f, c.position))
+	return contents, contents.Close, err
 }
 
-func (s *store) delete(g system.Generation) error {
+func (s *store) delete(f file) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	if c, ok := s.get(g); ok && !c.saving && s.dir != "" {
-		if err := os.Remove(s.path(g, c.position)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if c, ok := s.get(f); ok && !c.saving && s.dir != "" {
+		if err := os.Remove(s.path(f, c.position)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 		if err := durable.SyncDir(s.dir); err != nil {
@@ -232,20 +249,27 @@ func (s *store) delete(g system.Generation) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.copies, g)
+	delete(s.copies, f)
 	return nil
 }
 
-// sweep deletes the copies whose removal has not been among the records for unrecordedGrace. The
-// records are sorted newest first. If the disk stays short of space, it also deletes the oldest copy.
+// sweep deletes the files whose removal has not been among the records for unrecordedGrace. The
+// records are sorted newest first. If the disk stays short of space, it also deletes those of the oldest.
 func (s *store) sweep(records []client.RemovedKeyspace) {
 	var oldest *system.Generation
 	s.mu.Lock()
+	files := make(map[system.Generation][]file)
+	for f, c := range s.copies {
+		if !c.saving {
+			files[f.Generation] = append(files[f.Generation], f)
+		}
+	}
 	for i := range records {
 		g := system.GenerationOf(&records[i])
-		if c, ok := s.copies[g]; ok && !c.saving {
+		for _, f := range files[g] {
+			c := s.copies[f]
 			c.recorded = time.Now()
-			s.copies[g], oldest = c, &g
+			s.copies[f], oldest = c, &g
 		}
 	}
 	s.mu.Unlock()
@@ -253,16 +277,16 @@ func (s *store) sweep(records []client.RemovedKeyspace) {
 		s.lastAmple = time.Now()
 	}
 	short := time.Since(s.lastAmple) >= shortageGrace
-	for g, c := range s.all() {
-		evict := short && g == *oldest
+	for f, c := range s.all() {
+		evict := short && f.Generation == *oldest
 		if c.saving || !evict && time.Since(c.recorded) < unrecordedGrace {
 			continue
 		}
 		if evict {
-			s.log.Warn("deleting the copy of a removed keyspace before the end of its history period, because the disk is nearly full", "keyspace", g.Name)
+			s.log.Warn("deleting the copy of a removed keyspace before the end of its history period, because the disk is nearly full", "keyspace", f.Name)
 		}
-		if err := s.delete(g); err != nil {
-			s.log.Warn("cannot delete the copy of a removed keyspace; will retry", "keyspace", g.Name, "err", err)
+		if err := s.delete(f); err != nil {
+			s.log.Warn("cannot delete the copy of a removed keyspace; will retry", "keyspace", f.Name, "err", err)
 		}
 	}
 }

@@ -17,7 +17,7 @@ func TestNameOfCopyIsFrozen(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := openStore(dir, slog.New(slog.DiscardHandler))
-	g, at := system.Generation{Name: "jobs", Mode: "strong", Number: 11}, position{writes: 22, erased: 33}
+	g, at := file{Generation: system.Generation{Name: "jobs", Mode: "strong", Number: 11}}, position{writes: 22, erased: 33}
 	if c, _ := s.get(g); c.position != at {
 		t.Errorf("read %+v", s.all())
 	}

@@ -175,7 +175,11 @@ func (a *Admin) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clie
 	if err := system.CheckUserName(spec.Name); err != nil {
 		return 0, err
 	}
-	err = a.runOnKeyspace(ctx, spec.Name, func(h *host.Host) error {
+	mustNotBeEventual := spec.Name
+	if o.Shadow {
+		mustNotBeEventual = ""
+	}
+	err = a.runOnKeyspace(ctx, mustNotBeEventual, func(h *host.Host) error {
 		if old := a.oldServers(); len(old) > 0 { // "meshkv restore" matches this text
 			return fmt.Errorf("%w: a new epoch needs version 0.3 at every server; upgrade %s, or remove it with force-leave", client.ErrConflict, strings.Join(old, ", "))
 		}

@@ -214,6 +214,9 @@ func (m *Manager) Local(name string) (*strong.Space, bool) {
 		return l.space, true
 	}
 	l := &localSpace{strong.New(name, r, m.cfg.Directory.Level), r}
+	if e, _ := h.Entry(name); e.Keyspace.Gen > 1 {
+		l.space.SetReservations(m.cfg.Reservations(name, e.Keyspace.Gen))
+	}
 	m.local.Store(name, l)
 	return l.space, true
 }

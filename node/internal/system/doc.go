@@ -14,6 +14,9 @@
 //	_keyspaces/watched/ID  empty; a client has watched the keyspace before it was created
 //	_keyspaces/claims/NAME/GENERATION/INCARNATION  the Generation of a [Claim], in decimal
 //	_keyspaces/removals/NAME/MODE/GENERATION  a removal that can be undone, as a JSON client.RemovedKeyspace without copies
+//	_keyspaces/removal-seen/NAME/MODE/GENERATION  the version vector of the replica at the removing node
+//	_keyspaces/removal-successors/NAME/MODE/GENERATION  empty; this keyspace was created on purpose after a removal
+//	_keyspaces/removal-reserved/NAME/MODE/GENERATION/SOURCE  what lease sessions held, as a reservation.Table
 //	_keyspaces/erasures/ID  an [Erasure], as JSON
 //
 // Removing a keyspace increments its generation, so its data and settings never carry over

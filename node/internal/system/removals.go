@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -29,14 +28,10 @@ func GenerationOf(r *client.RemovedKeyspace) Generation {
 	return Generation{r.Name, r.Mode, r.Generation}
 }
 
-func (g Generation) removalKey() string {
-	return fmt.Sprintf("%s%s/%s/%d", removalsPrefix, g.Name, g.Mode, g.Number)
-}
-
 // PutRemoval records that a keyspace is about to be removed, and may be restored until
 // rm.Until. The record expires then.
 func (r *Registry) PutRemoval(ctx context.Context, rm *client.RemovedKeyspace, durable bool) error {
-	return r.putRecord(ctx, GenerationOf(rm).removalKey(), rm, &client.PutOptions{TTL: rm.Until.Sub(rm.At), Durable: durable})
+	return r.putRecord(ctx, GenerationOf(rm).key(removalsPrefix), rm, &client.PutOptions{TTL: rm.Until.Sub(rm.At), Durable: durable})
 }
 
 // maxDiskWait is how long putRecord waits for the disk.
@@ -55,7 +50,7 @@ func (r *Registry) putRecord(ctx context.Context, key string, v any, o *client.P
 
 // DeleteRemoval makes a removed keyspace unrestorable.
 func (r *Registry) DeleteRemoval(ctx context.Context, g Generation) error {
-	_, err := r.ks.Delete(ctx, g.removalKey(), nil)
+	_, err := r.ks.Delete(ctx, g.key(removalsPrefix), nil)
 	return err
 }
 

@@ -1,0 +1,248 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// This file deals with the keyspace that has taken the name since the removal. One that a running
+// application has created by its first write is a *stub*.
+
+// stubSettleTime is how long the last writes to a stub may take to reach the node that reads them.
+const stubSettleTime = 500 * time.Millisecond
+
+// restoreCopy writes the copy into whichever keyspace has the name now.
+func (r *removedRestore) restoreCopy(ctx context.Context) error {
+	t, err := r.conn.Open(ctx, r.name())
+	if err != nil {
+		return err
+	}
+	if !t.Absent && t.Mode() != r.removed.Mode {
+		if err := r.takeName(ctx, t); err != nil || r.opts.DryRun {
+			return err
+		}
+		if t, err = r.conn.Open(ctx, r.name()); err != nil {
+			return err
+		}
+	}
+	if err := r.absorbStub(ctx, t); err != nil {
+		return err
+	}
+	if err := r.chooseSettings(ctx, t); err != nil {
+		return err
+	}
+	if err := r.listConflicts(ctx, t); err != nil {
+		return err
+	}
+	created, err := r.createByUse(ctx, t)
+	if err != nil {
+		return err
+	}
+	if err := r.copy.run(ctx, r.conn); err != nil {
+		return err
+	}
+	if k := &r.copy.report.Keyspaces[0]; created && k.State == StateEmpty {
+		k.State = StateNew
+	}
+	return nil
+}
+
+// isDeliberate reports whether the target's current keyspace of a mode was created on purpose.
+func (r *removedRestore) isDeliberate(mode client.Mode) bool {
+	return r.opts.As == "" && slices.Contains(r.kept.Deliberate, mode)
+}
+
+// createByUse creates an absent eventual keyspace as a first write would. If the restore is interrupted,
+// the keyspace then counts as a stub, and the next attempt restores its settings.
+func (r *removedRestore) createByUse(ctx context.Context, t *bulk.Target) (created bool, err error) {
+	if !t.Absent || r.removed.Mode != client.ModeEventual || r.opts.DryRun {
+		return false, nil
+	}
+	err = t.ChangeSettings(ctx, &client.SettingsChange{Frozen: new(false)})
+	if errors.Is(err, client.ErrNotFound) { // the node has to join the keyspace
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// takeName creates the strong keyspace in front of the stub t, which stays readable. Removing the stub
+// first would not work, because its writers recreate it.
+func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
+	deliberate := r.isDeliberate(client.ModeEventual) || t.HasSettings()
+	if t.Strong != nil || deliberate || r.opts.As != "" || r.opts.NoEpoch {
+		return r.errOtherMode(t)
+	}
+	if err := r.checkWins(ctx, t); err != nil {
+		return err
+	}
+	err := r.createStrong(ctx, t)
+	switch {
+	case errors.Is(err, client.ErrNeedsStrong): // a node of version 0.5
+		return r.errOtherMode(t)
+	case err != nil || !r.opts.DryRun:
+		r.kept.Stubs = append(r.kept.Stubs, client.ModeEventual) // it may be newer than the inventory
+		return err
+	}
+	r.conn.Notef("%s: a write has recreated this name as an eventual keyspace; the restore would move its keys into the strong one", r.name())
+	keys := r.part.Count.Keys
+	r.copy.report.add(KeyspaceReport{Name: r.name(), Mode: client.StrongMode, Keys: keys, Put: keys, State: StateNew})
+	return nil
+}
+
+// createStrong creates the strong keyspace with its quota and voters, even if t is an eventual one.
+func (r *removedRestore) createStrong(ctx context.Context, t *bulk.Target) error {
+	k := keyspaceRestore{opts: r.opts.RestoreOptions, part: r.part, saved: r.copy.file.Head.At, target: t, report: KeyspaceReport{Name: r.name()}}
+	k.opts.shadow = t.Strong == nil
+	_, err := k.startEpoch(ctx, r.opts.DryRun)
+	return err
+}
+
+func (r *removedRestore) errOtherMode(t *bulk.Target) error {
+	return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("the removed keyspace was %s, but %s is %s now, and nothing was changed; restore it under another name with %s, "+
+		"or stop the writers of %[2]s, run 'meshkv keyspace rm %[2]s', and then %[5]s", r.removed.Mode, t.Name(), t.Mode(), r.opts.Names.As, r.command(""))}
+}
+
+// checkWins fails if the stub has keys, and the options do not say what to do with those.
+func (r *removedRestore) checkWins(ctx context.Context, stub *bulk.Target) error {
+	if r.opts.Wins == WinsMissing || r.opts.Wins == WinsBackup {
+		return nil
+	}
+	for _, err := range stub.Keyspace.List(ctx, "", &client.ListOptions{Limit: 1, KeysOnly: true}) {
+		if err != nil {
+			return err
+		}
+		return errOccupied(r.name(), &r.opts.Names)
+	}
+	return nil
+}
+
+// absorbStub moves the keys of a stub into the strong keyspace t that has taken its name, unless clients
+// have written them there since. It then removes the stub, unless that has keys which cannot move.
+func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
+	if t.Strong == nil || r.opts.As != "" || r.opts.DryRun || !slices.Contains(r.kept.Stubs, client.ModeEventual) {
+		return nil
+	}
+	stubName := r.name() + client.EventualSuffix
+	stub, err := r.conn.Open(ctx, stubName)
+	if errors.Is(err, client.ErrNoKeyspace) {
+		r.conn.Notef("warning: the writes since the removal are in %s, which this node does not replicate; repeat the restore at a node that does", stubName)
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := r.checkWins(ctx, stub); err != nil {
+		return err
+	}
+	if err := wait.Sleep(ctx, stubSettleTime); err != nil {
+		return err
+	}
+	skips, left := t.SkipList(false), 0
+	defer skips.Close()
+	movable := func(yield func(bulk.KeyState, error) bool) {
+		for k, err := range stub.Keys(ctx, 0) {
+			switch {
+			case err == nil && k.Unexportable == bulk.BoundToNode && len(k.Changes) == 0:
+				skips.Add(k.Key, "written since the removal, but ephemeral")
+			case err == nil && k.Kind != client.TypeRegister:
+				skips.Add(k.Key, undo.Reason("written since the removal with a type that a strong keyspace lacks; it stays in "+stubName))
+				left++
+			case !yield(k, err):
+				return
+			}
+		}
+	}
+	m := bulk.Merger{Target: t, OnlyMissing: true}
+	if err := m.Run(ctx, t.Keys(ctx, 0), movable, 0); err != nil {
+		return fmt.Errorf("move the keys of %s: %w; repeat the command", stubName, err)
+	}
+	r.conn.Notef("%s: a write had recreated this name as an eventual keyspace; moved %s from there into the strong one", r.name(), display.Keys(m.Put))
+	if left > 0 {
+		return nil
+	}
+	if _, err := r.conn.Call(ctx, &client.Call{Op: client.OpRemoveKeyspace, Keyspace: stubName}); err != nil {
+		r.conn.Notef("warning: cannot remove %s, which is no longer needed: %s", stubName, display.Printable(err.Error()))
+	}
+	return nil
+}
+
+// chooseSettings decides whose settings t has afterwards, and says so if they are its own.
+func (r *removedRestore) chooseSettings(ctx context.Context, t *bulk.Target) error {
+	policy := describe.IfUnset
+	switch {
+	case r.opts.Wins == WinsBackup:
+		policy = describe.Replace
+	case r.opts.As != "" && !t.Absent:
+		return nil // as for a backup
+	case r.isDeliberate(t.Mode()):
+		policy = describe.Keep
+	}
+	r.copy.opts.settings = &policy
+	if t.Absent {
+		return nil
+	}
+	own, saved := t.Settings, &r.part.Keyspace
+	if t.Strong != nil {
+		now, err := describe.Read(ctx, r.conn, &client.KeyspaceInfo{Name: t.Name(), Mode: client.StrongMode})
+		switch implicit := errors.Is(err, client.ErrNotFound); { // the node would create it at its first use
+		case implicit && r.opts.NoEpoch:
+			return nil
+		case implicit:
+			return r.createStrong(ctx, t)
+		case err != nil:
+			return err
+		}
+		own.History = now.History
+		if now.Quota != saved.Quota || now.Voters != saved.Voters && saved.Voters != 0 {
+			r.conn.Notef("%s: the keyspace exists, so it keeps its own quota and number of voters; the removed one had %s and %d",
+				t.Name(), display.Size(int64(saved.Quota)), saved.Voters)
+		}
+	}
+	keepsOwn := policy == describe.Keep || policy == describe.IfUnset && own != client.KeyspaceSettings{}
+	if keepsOwn && own != r.removed.Settings {
+		r.conn.Notef("%s: the keyspace was recreated on purpose, so it keeps its own settings; 'meshkv keyspace ls --removed -o json' shows those of the removed one", t.Name())
+	}
+	return nil
+}
+
+// maxListedConflicts is how many keys listConflicts names, except in a dry run.
+const maxListedConflicts = 10
+
+// listConflicts names the keys that have another value now than at the removal, because one of the two loses.
+func (r *removedRestore) listConflicts(ctx context.Context, t *bulk.Target) error {
+	outcome := "keeps the value that was written since the removal"
+	switch {
+	case t.Absent, r.opts.Wins == "", r.opts.Wins == WinsPresent:
+		return nil
+	case r.opts.Wins == WinsBackup:
+		outcome = "loses the value that was written since the removal"
+	}
+	conflicts := 0
+	err := bulk.Compare(t.Contents(ctx), bulk.GroupByKey(r.part.Changes()), func(have, want bulk.KeyState, now time.Time) error {
+		if len(have.Changes) == 0 || len(want.Changes) == 0 || !have.Differs(&want, now) {
+			return nil
+		}
+		conflicts++
+		if conflicts <= maxListedConflicts || r.opts.DryRun {
+			r.conn.Notef("%s: %q %s", t.Name(), have.Key, outcome)
+		}
+		return nil
+	})
+	if conflicts > maxListedConflicts && !r.opts.DryRun {
+		r.conn.Notef("%s: and so do %s more", t.Name(), display.Thousands(conflicts-maxListedConflicts))
+	}
+	if conflicts > 0 && r.opts.Wins == WinsMissing {
+		r.conn.Notef("%s: to read the removed values, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
+	}
+	return err
+}

@@ -1,0 +1,220 @@
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// advisedRestore returns the arguments of the last "keyspace restore" that a command has advised.
+func advisedRestore(t *testing.T, r result) string {
+	t.Helper()
+	all := regexp.MustCompile(`'meshkv (keyspace restore [^']*)'`).FindAllStringSubmatch(r.stderr, -1)
+	if all == nil {
+		t.Fatalf("there is no advice in\n%s", r.stderr)
+	}
+	return all[len(all)-1][1]
+}
+
+// hasHistory checks the history period of the keyspace "ks", which stands for all its settings.
+func (s shell) hasHistory(want string) {
+	s.bed.t.Helper()
+	nodetest.Settle(time.Second)
+	info, err := client.NewKeyspace(s.m.Client(nil), "ks").Info(s.bed.t.Context())
+	if err != nil || info.Settings.History != want {
+		s.bed.t.Errorf("got the settings %+v, %v; want the history %q", info.Settings, err, want)
+	}
+}
+
+func TestKeyspaceRestoreBesideWriter(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, strong bool) {
+		server.do("put ks/a old", "put ks/b old", "keyspace set ks --history 3h", "keyspace rm ks")
+		nodetest.Settle(time.Second)
+		agent.do("put ks/b new", "put ks/beat 1")
+		server.expect("keyspace restore ks", codeConflict, "--wins missing")
+		server.do("keyspace restore ks --wins missing --dry-run")
+		server.values("b=new beat=1")
+		for range 2 {
+			server.expect("keyspace restore ks --wins missing", codeOK, `"b" keeps the value that was written since`)
+			agent.values("a=old b=new beat=1")
+			server.hasHistory("3h")
+		}
+		if agent.m.Node.IsStrong("ks") != strong {
+			t.Error("the keyspace has changed its mode")
+		}
+		if out := server.expect("keyspace ls", codeOK, "").stdout; strings.Contains(out, client.EventualSuffix) {
+			t.Errorf("the stub is left:\n%s", out)
+		}
+		server.expect("keyspace restore ks --wins backup", codeOK, `"b" loses the value`)
+		agent.values("a=old b=old beat=1")
+	})
+}
+
+func TestKeyspaceRestoreKeepsDeliberateSettings(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, strong bool) {
+		create := "keyspace create ks"
+		if strong {
+			create += " --mode strong"
+		}
+		server.do("put ks/a old", "keyspace set ks --history 3h", "keyspace rm ks")
+		nodetest.Settle(time.Second)
+		agent.do(create)
+		server.expect("keyspace restore ks", codeOK, "keeps its own settings")
+		server.values("a=old")
+		server.hasHistory("")
+		server.do("keyspace set ks --history 2h")
+		server.expect("keyspace restore ks --wins missing", codeOK, "keeps its own settings")
+		server.hasHistory("2h")
+		server.do("keyspace restore ks --wins backup")
+		server.hasHistory("3h")
+	})
+}
+
+func TestKeyspaceRestoreAdvisesOnOtherMode(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, _ shell, strong bool) {
+		create := "keyspace create ks --mode strong"
+		if strong {
+			create = "keyspace create ks"
+		}
+		server.do("put ks/a old", "keyspace rm ks", create, "put ks/b new")
+		refusal := server.expect("keyspace restore ks --wins missing", codeConflict, "meshkv keyspace rm ks")
+		server.do("keyspace rm ks")
+		server.expect("keyspace restore ks --dry-run", codeOK, "Another one with this name")
+		server.do(advisedRestore(t, refusal))
+		server.values("a=old")
+	})
+}
+
+func TestKeyspaceRestoreLeavesCounterInStub(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}
+		server.do("keyspace create ks --mode strong", "put ks/a old", "keyspace rm ks", "counter add ks/n 7")
+		server.expect("keyspace restore ks --wins missing", codeOK, `skipped "n": .* stays in ks~eventual`)
+		server.values("a=old")
+		server.expect("counter get ks~eventual/n", codeOK, "7")
+	})
+}
+
+func TestKeyspaceRestoreOfNXKeys(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.cluster.Form(nodetest.Shape{Servers: 1})[0]
+		server := shell{bed, m}
+		server.do("keyspace create ks --mode strong", "put ks/plain v")
+		for _, key := range []string{"erased", "paid"} {
+			setNX := program.Step{Op: program.OpSet, Key: key, Value: []byte("done"), LockIndex: 1, Expiry: program.Expiry{Kind: program.After, Millis: 3600_000}}
+			if _, err := m.Node.StrongCall(t.Context(), "ks", &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: []program.Step{setNX}}}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		server.do("keyspace rm ks", "erase ks/erased --yes")
+		m.Restart()
+		nodetest.AwaitReady(t, m)
+		asOldCLI, err := m.Client(nil).Call(t.Context(), &client.Call{Op: client.OpReadRemoved, Keyspace: "ks", Key: "strong/1/0"})
+		if chunk, _ := asOldCLI.Document.([]byte); err != nil || !strings.Contains(string(chunk), "plain") || strings.Contains(string(chunk), "paid") {
+			t.Errorf("version 0.5 would read %q, %v", chunk, err)
+		}
+		first := server.expect("keyspace restore ks", codeOK, `skipped "paid": .*--nx-keys`)
+		server.values("plain=v")
+		server.do(advisedRestore(t, first))
+		server.values("paid=done plain=v")
+
+		server.do("keyspace rm ks --erase")
+		if files, _ := os.ReadDir(filepath.Join(m.Disk.Dir, "removed")); len(files) > 0 {
+			t.Errorf("the erasure has left %v", files)
+		}
+	})
+}
+
+// removeWhileCutOff runs test after a removal that the last of several agents has missed, along with its writes.
+func removeWhileCutOff(t *testing.T, test func(t *testing.T, remover, cutOff shell, heal func())) {
+	for name, agents := range map[string]int{"keeper": 2, "other replica": 5} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: agents})
+				remover, cutOff := shell{bed, all[0]}, shell{bed, all[agents-1]}
+				remover.do("put ks/changed old", "put ks/deleted old", "put ks/mine old", "put ks/theirs old", "counter add ks/n 1")
+				nodetest.AwaitConverged(t, "ks", all...)
+				nodetest.Settle(10 * time.Second) // until the initial syncs have ended
+				bed.cluster.Net.Isolate(cutOff.m.Name())
+				ks, err := cutOff.m.Node.Keyspace(t.Context(), "ks")
+				if err != nil {
+					t.Fatal(err)
+				}
+				late := []byte("late")
+				for _, c := range []client.Change{
+					{Verb: client.VerbPut, Key: "changed", Value: late}, {Verb: client.VerbPut, Key: "mine", Value: late},
+					{Verb: client.VerbPut, Key: "new", Value: late}, {Verb: client.VerbDelete, Key: "deleted"}, {Verb: client.VerbCounterAdd, Key: "n", N: 10},
+				} {
+					if _, err := ks.Update(t.Context(), []client.Change{c}, nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+				remover.do("put ks/theirs newer", "counter add ks/n 100", "keyspace rm ks")
+				test(t, remover, cutOff, func() {
+					bed.cluster.Net.Heal()
+					nodetest.Settle(time.Minute)
+				})
+			})
+		})
+	}
+}
+
+// takeCounter checks the counter ks/n, and deletes it, because shell.values reads only registers.
+func (s shell) takeCounter(want string) {
+	s.bed.t.Helper()
+	s.expect("counter get ks/n", codeOK, "^"+want+"\n")
+	s.do("del ks/n")
+}
+
+func TestKeyspaceRestoreMergesLateWrites(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
+		heal()
+		cutOff.m.Restart()
+		nodetest.Settle(30 * time.Second)
+		remover.do("erase ks/new --yes", "keyspace restore ks")
+		remover.takeCounter("111")
+		remover.values("changed=late mine=late theirs=newer")
+	})
+}
+
+func TestLateWritesArriveAfterRestore(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
+		advice := advisedRestore(t, remover.expect("keyspace restore ks", codeOK, cutOff.m.Name()+" may have writes"))
+		remover.do("put ks/changed since", "del ks/theirs")
+		heal()
+		for range 2 {
+			remover.expect(advice, codeOK, `skipped "changed": it has a late write`)
+		}
+		remover.takeCounter("111")
+		remover.values("changed=since mine=late new=late")
+	})
+}
+
+func TestLeaveHandsOverLateWrites(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
+		heal()
+		cutOff.do("leave")
+		remover.do("keyspace restore ks")
+		remover.takeCounter("111")
+		remover.values("changed=late mine=late new=late theirs=newer")
+	})
+}
+
+func TestKeyspaceRemovePromisesOnlyWhatItKeeps(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
+		server.do("put ks/a 1")
+		server.m.Disk.SetFree(100 << 20)
+		agent.m.Disk.SetFree(100 << 20)
+		if out := server.expect("keyspace rm ks", codeOK, "may be irreversible").stderr; strings.Contains(out, "can undo") {
+			t.Errorf("got %s", out)
+		}
+		server.expect("keyspace restore ks", codeUnavailable, "short of disk space")
+	})
+}
