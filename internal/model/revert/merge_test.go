@@ -117,3 +117,16 @@ func TestMergeAfterAnotherUndo(t *testing.T) {
 		}
 	}
 }
+
+func TestMergeKeepsAndListsLateAdd(t *testing.T) {
+	r, edge := newReplica(t, 1), newReplica(t, 2)
+	edge.do(Unselected, count(20))
+	r.do(Unselected, count(100))
+	r.do(Selected, del)
+	r.receive(Late, edge)
+	r.do(Unselected, count(1))
+	r.merge = true
+	if p := r.undo(); r.String() != "counter 121" || p.Skipped != undo.Late {
+		t.Errorf("got %s, skipped for %q", r, p.Skipped)
+	}
+}

@@ -173,7 +173,10 @@ func (o *Outline) planHead(empty bool) (p Plan) {
 		return o.replacement.head
 	}
 	kind := crdt.Kind(bits.TrailingZeros16(uint16(o.kinds)))
-	p = Plan{Exists: o.shown.newest != nil, Have: Value{Kind: kind}, Want: Value{Kind: kind}}
+	p = Plan{Exists: o.shown.newest != nil, Want: Value{Kind: kind}}
+	if p.Exists {
+		p.Have.Kind = kind
+	}
 	p.Have.Deadline, p.Want.Deadline, p.Skipped = o.deadline.plan(&o.whole, o.nowMs)
 	if o.whole.unknown {
 		p.Skipped = undo.Unknown

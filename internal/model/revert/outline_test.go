@@ -223,3 +223,26 @@ func TestLateWritesStay(t *testing.T) {
 		}
 	})
 }
+
+// With any mix of selected and other writes, an outline and Key write the same value.
+func TestOutlineAgreesWithKey(t *testing.T) {
+	writes := []write{
+		put("1", 0), del, add("a"), add("b"), add("x"), remove("a"), field("a"), field("a.x"), field("b"),
+		expire(1 << 40), expire(1 << 41), expire(0), expire(1006),
+	}
+	rapid.Check(t, func(t *rapid.T) {
+		whole, outlined := newReplica(t, 1), newReplica(t, 1)
+		outlined.outlined = true
+		for range rapid.IntRange(1, 10).Draw(t, "writes") {
+			w := writes[rapid.IntRange(0, len(writes)-1).Draw(t, "write")]
+			choice := rapid.SampledFrom([]Choice{Selected, Unselected}).Draw(t, "choice")
+			_ = whole.try(choice, w) // a write of the wrong type changes nothing
+			_ = outlined.try(choice, w)
+		}
+		whole.nowMs, outlined.nowMs = 2000, 2000
+		want, got := whole.undo(), outlined.undo()
+		if whole.String() != outlined.String() || want.Action != got.Action {
+			t.Fatalf("got %q by %q, skipped for %q; want %q by %q, skipped for %q", outlined, got.Action, got.Skipped, whole, want.Action, want.Skipped)
+		}
+	})
+}

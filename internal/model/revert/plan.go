@@ -73,6 +73,9 @@ func Key(live []*crdt.Cell, steps iter.Seq[Step], nowMs int64) Plan {
 		p = w.merger.offer(p, &w.whole.state, nowMs)
 	}
 	p.Skipped = cmp.Or(p.Skipped, w.whole.lateReason())
+	if p.Merged != nil {
+		p.Merged.Skipped = cmp.Or(p.Merged.Skipped, w.whole.lateReason())
+	}
 	return p
 }
 
