@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"regexp"
 	"testing"
 	"time"
 
@@ -103,5 +104,26 @@ func TestUndoListsWritesOfSlowClock(t *testing.T) {
 		s.expect("undo ks"+since, codeOK, `(?s)skip +a .*--late.*skip +b .*--late`)
 		s.expect("undo ks --late"+since, codeOK, "2 put")
 		s.values("a=old b=old")
+	})
+}
+
+// The history recognizes the writes of an import by the name of their client.
+func TestUndoWarnsOfRevertingImport(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server := bed.startSecured("host-1")
+		admin := "--addr=" + server.socket()
+		token := bed.must("token", "import-x1", "--read", "ks", "--write", "ks", "-o", "raw", admin)
+		bed.must("put", "ks/first", "good", admin)
+		since := pause()
+		bed.must("import", "ks", numberedKeys(t, 2, 1), "--token-file", writeFile(t, token), "--addr", "https://"+server.http)
+		pause()
+		bed.must("put", "ks/other", "bad", admin)
+		r := bed.meshkv("undo", "ks", "--dry-run", "--since", since, admin)
+		r.expect(t, codeOK, "3 deleted")
+		advice := regexp.MustCompile(`reverts a restore or an import \(2 changes\); to keep it, use --since (\S+)`).FindStringSubmatch(r.stderr)
+		if advice == nil {
+			t.Fatalf("there is no warning in\n%s", r.stderr)
+		}
+		bed.meshkv("undo", "ks", "--since", advice[1], admin).expect(t, codeOK, "0 put, 1 deleted")
 	})
 }
