@@ -71,7 +71,7 @@ type Call struct {
 	OnlyMissing bool
 
 	// Author says who has made a write that one node forwards to another, for the keyspace's
-	// history. Nodes ignore it in the calls of clients.
+	// history. In the call of a client, nodes ignore any value other than the mark of a restore.
 	Author string
 
 	// laterPage is set when a listing fetches its second or a later page. Such a call

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/undo"
@@ -94,7 +95,7 @@ func (s *counters) open(ctx context.Context) error {
 
 func (s *counters) call(ctx context.Context, op client.Operation, o *client.PastOptions) (client.Past, error) {
 	m := s.merger
-	return reply.Document[client.Past](m.Conn.Call(ctx, &client.Call{Op: op, Keyspace: m.Name(), Key: m.Prefix, Past: o}))
+	return reply.Document[client.Past](m.Conn.Call(ctx, &client.Call{Op: op, Keyspace: m.Name(), Key: m.Prefix, Past: o, Author: author.Restore}))
 }
 
 // warn names the members that may count twice, because the counters are written without the history.

@@ -8,6 +8,8 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/repair"
+	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
@@ -42,7 +44,7 @@ func (s strongStore) Apply(ctx context.Context, batch []*repair.Write) (applied 
 
 func (s strongStore) call(ctx context.Context, c *client.StrongCall) (r client.StrongReply, err error) {
 	err = retryOverloaded(ctx, s.Conn.RetryTimeout, func() (err error) {
-		r, err = s.Conn.StrongCall(ctx, s.Name(), c)
+		r, err = reply.Document[client.StrongReply](s.Conn.Call(ctx, &client.Call{Op: client.OpStrong, Keyspace: s.Name(), Strong: c, Author: author.Restore}))
 		return err
 	})
 	return r, err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/repair"
+	"github.com/meshkv/meshkv/internal/base/author"
 )
 
 // replicationTimeout is how long an update waits for the other replicas; see Merger.AwaitReplicas.
@@ -74,7 +75,10 @@ func (s *updates) write(ctx context.Context, changes []client.Change, onlyMissin
 
 func (s *updates) update(ctx context.Context, changes []client.Change, onlyMissing bool) error {
 	m := s.merger
-	call := &client.Call{Op: client.OpUpdate, Keyspace: m.Name(), Steps: changes, Update: &client.UpdateOptions{Override: m.Override}, OnlyMissing: onlyMissing}
+	call := &client.Call{
+		Op: client.OpUpdate, Keyspace: m.Name(), Steps: changes, Update: &client.UpdateOptions{Override: m.Override},
+		OnlyMissing: onlyMissing, Author: author.Restore,
+	}
 	if m.AwaitReplicas && !s.skipAcks.Load() {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, replicationTimeout)

@@ -26,6 +26,15 @@ func Parse(text string) (a Author) {
 	return a
 }
 
+// Restore is the client.Call.Author with which a client marks the writes of a restore or an import. The
+// node appends it to the name of the client, so that an undo can tell that it would revert them.
+const Restore = "+restore"
+
+// SplitClient returns the name of a's client without the mark [Restore], and whether it had the mark.
+func (a Author) SplitClient() (name string, restores bool) {
+	return strings.CutSuffix(a.Client, Restore)
+}
+
 type contextKey struct{}
 
 // With returns a context whose writes are attributed to a.

@@ -169,6 +169,27 @@ func (r *repairBed) strongCall(c *client.StrongCall) client.StrongReply {
 	return reply
 }
 
+// fill writes the filler keys, and two keys of each kind.
+func (r *repairBed) fill() {
+	var filler strings.Builder
+	for i := range fillerKeys {
+		fmt.Fprintf(&filler, "{\"key\":\"filler/%d\",\"value\":\"v\"}\n", i)
+	}
+	r.do("import ks " + writeFile(r.t, filler.String()))
+	for _, k := range r.kinds {
+		k.write(r, k.name+deleted+k.suffix, 1)
+		k.write(r, k.name+changed+k.suffix, 1)
+	}
+}
+
+func (r *repairBed) wantKeys(keys []string) {
+	for _, key := range keys {
+		if _, err := r.ks.Get(r.t.Context(), key, nil); err != nil {
+			r.t.Errorf("the live writer's key %s: %v", key, err)
+		}
+	}
+}
+
 // state returns the contents of each key, other than those of the live writer.
 func (r *repairBed) state() map[string]string {
 	nodetest.Settle(time.Second)
@@ -278,15 +299,7 @@ func TestEveryRepairOfEveryRecord(t *testing.T) {
 
 func checkRepair(r *repairBed, repair repairKind, interrupted bool) {
 	t := r.t
-	var filler strings.Builder
-	for i := range fillerKeys {
-		fmt.Fprintf(&filler, "{\"key\":\"filler/%d\",\"value\":\"v\"}\n", i)
-	}
-	r.do("import ks " + writeFile(t, filler.String()))
-	for _, k := range r.kinds {
-		k.write(r, k.name+deleted+k.suffix, 1)
-		k.write(r, k.name+changed+k.suffix, 1)
-	}
+	r.fill()
 	saved := r.state()
 	backup := filepath.Join(t.TempDir(), "backup")
 	r.do("backup " + backup)
@@ -322,13 +335,68 @@ func checkRepair(r *repairBed, repair repairKind, interrupted bool) {
 	once := r.state()
 	r.checkResult(repair, saved, broken, once, output)
 	if !strings.Contains(repair.reverts, created) {
-		for _, key := range live {
-			_, err := r.ks.Get(t.Context(), key, nil)
-			r.check(err)
-		}
+		r.wantKeys(live)
 	}
 	r.do(line)
 	if twice := r.state(); !maps.Equal(once, twice) {
 		t.Errorf("a second run has changed\n%v\nto\n%v", once, twice)
 	}
+}
+
+// The same for "keyspace restore", whose mistake is the removal. The live writer recreates the name.
+func TestRestoreOfEveryRemovedRecord(t *testing.T) {
+	for _, mode := range []string{client.EventualMode, client.StrongMode} {
+		for _, interrupted := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, interrupted=%v", mode, interrupted), func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					checkRestoreOfRemoved(newRepairBed(t, bed, mode == client.StrongMode, false), interrupted)
+				})
+			})
+		}
+	}
+}
+
+func checkRestoreOfRemoved(r *repairBed, interrupted bool) {
+	r.fill()
+	want := r.state()
+	for _, k := range r.kinds {
+		if k.bound {
+			delete(want, k.name+deleted+k.suffix)
+			delete(want, k.name+changed+k.suffix)
+		}
+	}
+	r.do("keyspace rm ks --yes")
+	stop := r.writeLive()
+	nodetest.Settle(50 * time.Millisecond)
+	const line = "keyspace restore ks --wins missing --nx-keys"
+	if interrupted {
+		r.interruptRepeatedly(line)
+	}
+	r.do(line)
+	live := stop()
+	for range 2 {
+		if got := r.state(); !maps.Equal(got, want) {
+			maps.DeleteFunc(want, func(key, contents string) bool { return got[key] == contents })
+			r.t.Fatalf("got %d keys, and not %v", len(got), want)
+		}
+		r.do(line)
+	}
+	r.wantKeys(live)
+}
+
+// An undo warns before it reverts a restore or an import. The history still names their clients as they are.
+func TestUndoWarnsOfRevertingRestore(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
+		agent.do("put ks/key good")
+		fill := saveState(t, agent)
+		for _, line := range []string{"restore BACKUP --wins missing", "import ks EXPORT"} {
+			agent.do("del ks/key")
+			since := pause()
+			agent.do(fill(line))
+			server.expect("undo ks --dry-run --since "+since, codeOK, `reverts a restore or an import \(1 change\)`)
+			if r := server.expect("history ks -o json --since "+since, codeOK, `"key"`); strings.Contains(r.stdout, "restore") {
+				t.Errorf("the history shows the mark:\n%s", r.stdout)
+			}
+		}
+	})
 }

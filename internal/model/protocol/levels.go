@@ -49,8 +49,13 @@ const (
 	StopNotices     = 6 // a node that stops announces it on its links
 )
 
+// Level 7: version 0.6.
+const (
+	RestoreMarks = 7 // the keepers of a history understand the mark of a restore in a write's author
+)
+
 // versions holds the first version that supports each level.
-var versions = [...]string{"0.1", "0.2", "0.2", "0.3", "0.3", "0.4", "0.5"}
+var versions = [...]string{"0.1", "0.2", "0.2", "0.3", "0.3", "0.4", "0.5", "0.6"}
 
 // Latest is the level of this version.
 const Latest = len(versions) - 1

@@ -208,7 +208,8 @@ func (r *reader) addVisible(c undolog.Change) {
 	if unchanged || old == nil && updated == nil {
 		return
 	}
-	change := client.PastChange{Key: c.Key, Time: time.UnixMilli(c.AtMs), Old: old, New: updated, Client: c.Author.Client, Origin: r.nodeOf(c.Author, c.Writer)}
+	name, _ := c.Author.SplitClient()
+	change := client.PastChange{Key: c.Key, Time: time.UnixMilli(c.AtMs), Old: old, New: updated, Client: name, Origin: r.nodeOf(c.Author, c.Writer)}
 	written := after.Version != before.Version && (old == nil || !after.Modified.Before(before.Modified))
 	if c.Author.Node == "" && after.Origin != "" && written {
 		change.Origin = after.Origin

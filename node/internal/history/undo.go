@@ -228,6 +228,7 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 	if len(s.Added) == 0 {
 		action = undo.Delete
 	}
+	name, _ := s.Author.SplitClient()
 	node, authored := u.nodeOf(s.Author, s.Writer), s.Author.Node != ""
 	switch {
 	case q.Only != "" && q.Only != action:
@@ -236,7 +237,7 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 		return revert.Unknown
 	case q.UntilMs != 0 && s.AtMs > q.UntilMs, q.MaxRevision != 0 && s.Revision > q.MaxRevision:
 		return revert.Unselected
-	case q.Node != "" && node != "" && q.Node != node, q.Client != "" && authored && q.Client != s.Author.Client:
+	case q.Node != "" && node != "" && q.Node != node, q.Client != "" && authored && q.Client != name:
 		return revert.Unselected
 	case q.Node != "" && node == "", q.Client != "" && !authored, u.mayRestore(s):
 		return revert.Unknown

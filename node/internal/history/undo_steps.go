@@ -2,20 +2,11 @@ package history
 
 import (
 	"iter"
-	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/revert"
 )
-
-// isRestore reports whether the history records the writes of a restore or an import under this
-// client name.
-func isRestore(name string) bool {
-	last := name[strings.LastIndexByte(name, '+')+1:]
-	command, id, _ := strings.Cut(last, "-")
-	return (command == "restore" || command == "import") && undoID.MatchString(id)
-}
 
 // A stepReader presents the changes of one key to the planner, and notes what the result says
 // about them.
@@ -55,10 +46,11 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 		r.atStart++
 		return step, false
 	}
-	r.undoer.noteClient(s.Author.Client)
+	name, restores := s.Author.SplitClient()
+	r.undoer.noteClient(name)
 	r.afterRemoval = r.afterRemoval || step.Choice == revert.Unknown && r.undoer.mayRestore(s)
 	r.selected = r.selected || step.Choice == revert.Selected
-	if step.Choice == revert.Selected && isRestore(s.Author.Client) {
+	if step.Choice == revert.Selected && restores {
 		r.restores++
 		r.restoredMs = max(r.restoredMs, s.AtMs)
 	}

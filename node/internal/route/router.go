@@ -27,6 +27,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/forward"
@@ -94,6 +95,11 @@ func (r *Router) Call(ctx context.Context, c *client.Call) (client.Reply, error)
 	}
 	if err := r.checkExpectation(ctx, c); err != nil {
 		return client.Reply{}, err
+	}
+	if c.Author == author.Restore && r.cfg.ProtocolVersion() >= protocol.RestoreMarks {
+		by := author.Of(ctx)
+		by.Client += author.Restore
+		ctx = author.With(ctx, by)
 	}
 	return r.call(ctx, c, false)
 }
