@@ -38,6 +38,7 @@ var fixedPlans = map[string]string{
 	"settings of a keyspace without keys": "open servers=1 agents=1 workloads=limits restore-keys/limits+overwrite+missing",
 	"a counter whose writer is cut off":   "open servers=1 agents=1 workloads=counters backup fault/cut:4+agent+overlap restore-keys/counters",
 	"a restore after a prefix has moved":  "open servers=1 agents=1 workloads=consul-prefix backup move-prefix restore-keys/consul-prefix+missing",
+	"the flags of a moved Consul prefix":  "open servers=1 agents=1 workloads=consul-prefix undo/consul-prefix+overwrite",
 	"a Consul prefix in a new cluster":    "open servers=1 agents=1 workloads=consul-prefix restore",
 	"repairs beside pushes and locks":     "open servers=1 agents=1 workloads=files,redis-locks undo/files restore-keys/redis-locks+overwrite",
 }

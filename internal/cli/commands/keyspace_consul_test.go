@@ -86,7 +86,7 @@ func TestTransfersBesideConsulPrefix(t *testing.T) {
 			{"restore", older, "--wins", "backup", "--exact"},
 		} {
 			bed.mustOn(m, "put", "consul/other", "bad")
-			run(args...).expect(t, codeOK, "skip", "app/")
+			run(args...).expect(t, codeOK, "skip", "app/", "keyspace config")
 			run("get", "consul/other").expect(t, codeOK, "good")
 			run("put", "consul/app/a", "2").expect(t, 4, "has moved")
 		}

@@ -75,6 +75,10 @@ func (o *UndoOptions) Address() string {
 func (t *Client) Undo(ctx context.Context, o UndoOptions, approve func(Plan) error) (plan Plan, err error) {
 	err = t.withPrefix(ctx, o.Keyspace, o.Prefix, func(c *bulk.Target) error {
 		defer t.ShowProgress("")
+		c, err := followPrefix(ctx, c, &o)
+		if err != nil {
+			return err
+		}
 		u := undoer{Target: c, since: o.Since, request: o.Request}
 		if plan, err = u.plan(ctx); errors.Is(err, errV04) && o.Request.Rollback {
 			plan, err = rollbackV04(ctx, c, o, approve)
@@ -83,6 +87,9 @@ func (t *Client) Undo(ctx context.Context, o UndoOptions, approve func(Plan) err
 			return err
 		}
 		t.ShowProgress("")
+		if err := noteMovedPrefixes(ctx, c, &o, u.request.Fences); err != nil {
+			return err
+		}
 		plan.DryRun = o.DryRun
 		if err := approve(plan); err != nil || o.DryRun || plan.Put+plan.Deleted == 0 {
 			return err
@@ -132,7 +139,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		}
 	}
 	bounded := u.request.UntilMs != 0 || u.request.UntilAgoMs != 0
-	p = Plan{Result: Result{Name: u.Name()}, Differences: []KeyPlan{}, Strong: u.Strong != nil}
+	p = Plan{Result: Result{Name: u.Name()}, Differences: []KeyPlan{}, Prefix: u.Prefix, Strong: u.Strong != nil}
 	for page := (client.Past{}); p.Node == "" || page.Next != ""; {
 		if page, err = u.call(ctx, client.OpPlanUndo, page.Next); err != nil {
 			return p, err

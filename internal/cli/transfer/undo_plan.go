@@ -8,6 +8,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -32,6 +33,7 @@ type Plan struct {
 	Restores int       `json:"restores,omitempty"`
 	Restored time.Time `json:"restored,omitzero"`
 
+	Prefix       string    `json:"-"` // of the keys in the keyspace Name, which may be another than the options name
 	Strong       bool      `json:"-"`
 	Planned      time.Time `json:"-"` // when Node began the plan
 	OtherClients []string  `json:"-"` // see undo.Result
@@ -96,7 +98,7 @@ func (d KeyPlan) RoutineKind() string {
 	switch d.reason {
 	case "":
 		return d.Action
-	case undo.Expired, undo.Late, undo.Pushed:
+	case undo.Expired, undo.Late, undo.Pushed, managed.Moved:
 		return string(d.reason)
 	}
 	return ""

@@ -43,6 +43,7 @@ type undoer struct {
 	sinceMs int64         // the time of the oldest change to select
 	keys    []plannedKey
 	large   *largeKey // the last of keys, if the page writes only a part of it
+	consul  consulUndo
 	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. A
 	// change that creates a value may then be a restore of that keyspace, and must not be reverted.
 	spansRemoval bool
@@ -82,12 +83,19 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.request.Counters != nil {
 		return u.setCounters(ctx, writes)
 	}
+	if err := u.openConsul(ctx); err != nil {
+		return err
+	}
 	if err := u.plan(ctx, writes); err != nil {
+		return err
+	}
+	if err := u.planFlags(ctx); err != nil {
 		return err
 	}
 	if writes {
 		err = u.execute(u.withOwnName(ctx), nil)
 	}
+	u.listFlags()
 	if writes && err == nil {
 		u.endLarge()
 	}
@@ -211,6 +219,7 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
 	}
+	u.consul.note(&k, &r.stepNotes)
 	return k, selected, err
 }
 
@@ -243,6 +252,8 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 		return revert.Unknown
 	case !q.Late && !q.Rollback && s.MadeBefore(u.sinceMs):
 		return revert.Late
+	case u.consul.spares(s):
+		return revert.Unselected
 	}
 	return revert.Selected
 }

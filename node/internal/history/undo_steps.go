@@ -18,6 +18,7 @@ type stepReader struct {
 
 type stepNotes struct {
 	selected     bool // some change is selected
+	written      bool // an earlier pass of this undo has written the key
 	afterRemoval bool // some change may be the restore of a removed keyspace
 	atStart      int  // see undo.Result, also for the other fields
 	restores     int
@@ -49,6 +50,7 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	name, restores := s.Author.SplitClient()
 	r.undoer.noteClient(name)
 	r.afterRemoval = r.afterRemoval || step.Choice == revert.Unknown && r.undoer.mayRestore(s)
+	r.written = r.written || strings.HasSuffix(s.Author.Client, "undo-"+r.undoer.request.Write.ID)
 	r.selected = r.selected || step.Choice == revert.Selected
 	if step.Choice == revert.Selected && restores {
 		r.restores++
