@@ -2,6 +2,7 @@ package history
 
 import (
 	"iter"
+	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
