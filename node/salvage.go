@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -31,8 +32,14 @@ type SalvageReport struct {
 	DamagedFiles string `json:"damaged_files"`
 	// Kept is the number of values that were readable, by keyspace.
 	Kept map[string]int `json:"kept"`
-	// Lost describes what was unreadable, in lines for people to read.
+	// Doubtful is the number of kept keys whose values may have been deleted or overwritten, by
+	// keyspace. The file report.txt in DamagedFiles lists them.
+	Doubtful map[string]int `json:"doubtful,omitempty"`
+	// Lost describes what was unreadable or is doubtful, in lines for people to read.
 	Lost string `json:"lost"`
+	// StrongFiles is the directory of a server's strong keyspaces, which Salvage neither examines nor
+	// repairs. It is empty if there is none.
+	StrongFiles string `json:"strong_files,omitempty"`
 }
 
 // Salvage makes the damaged data directory of a stopped node usable again. It keeps every
@@ -41,12 +48,23 @@ type SalvageReport struct {
 // there is no damage, and does not examine strong keyspaces.
 func Salvage(ctx context.Context, dataDir string) (SalvageReport, error) {
 	r := SalvageReport{Kept: make(map[string]int)}
+	if _, err := os.Stat(filepath.Join(dataDir, strongspace.Dir)); err == nil {
+		r.StrongFiles = filepath.Join(dataDir, strongspace.Dir)
+	}
 	var err error
-	r.DamagedFiles, err = storage.Salvage(ctx, dataDir, func(st *storage.State, loss damage.Loss) error {
+	r.DamagedFiles, err = storage.Scavenge(ctx, dataDir, storedNames, func(st *storage.State, loss damage.Loss) error {
 		dropDamagedMirrors(st, loss)
 		for text, ks := range st.Keyspaces {
-			if id, err := system.ParseID(text); err == nil && !system.IsInternal(id.Name) {
-				r.Kept[id.Name] += ks.Len()
+			id, err := system.ParseID(text)
+			if err != nil || system.IsInternal(id.Name) {
+				continue
+			}
+			r.Kept[id.Name] += ks.Len()
+			if n := len(loss.Keyspaces[text].Doubtful); n > 0 {
+				if r.Doubtful == nil {
+					r.Doubtful = make(map[string]int)
+				}
+				r.Doubtful[id.Name] += n
 			}
 		}
 		r.Lost = loss.String()
@@ -58,8 +76,21 @@ func Salvage(ctx context.Context, dataDir string) (SalvageReport, error) {
 	return r, nil
 }
 
+// storedNames is a storage.NameGuess. It returns the system keyspaces, and those that the registry lists.
+func storedNames(found map[string][]*crdt.Cell) []string {
+	names := holdings.System()
+	for _, c := range found[holdings.Catalog] {
+		var life holdings.Life
+		if system.IsListed(c.Key) && json.Unmarshal(c.Value, &life) == nil && !life.Removed {
+			names = append(names, holdings.ID{Name: c.Key, Gen: life.Generation}.String())
+		}
+	}
+	return names
+}
+
 // salvageStore salvages the node's store, which has failed with cause, provided that other
-// members replicate whatever was lost. Otherwise it changes nothing.
+// members replicate whatever was lost. Otherwise it changes nothing. Unlike [Salvage], it keeps no
+// doubtful value, because nobody is there to check it.
 func (n *Node) salvageStore(ctx context.Context, cause error) error {
 	dir := n.cfg.DataDir
 	wishes, err := replicas.StoredWishes(dir, n.cfg.Keyspaces)

@@ -142,6 +142,9 @@ func openCellFile(dir string, readOnly bool) (*bolt.DB, error) {
 	if errors.Is(err, ErrDamaged) {
 		return nil, err
 	}
+	if opened != nil && info.Size() < 2*int64(os.Getpagesize()) { // bbolt has no error value for this
+		return nil, &DamageError{File: path, Reason: "the file is truncated: it is shorter than its meta pages", Cause: err}
+	}
 	for _, damage := range []error{bolterrors.ErrInvalid, bolterrors.ErrVersionMismatch, bolterrors.ErrChecksum} {
 		if errors.Is(err, damage) {
 			return nil, &DamageError{File: path, Reason: err.Error(), Cause: err}
@@ -257,22 +260,26 @@ func putPosition(meta *bolt.Bucket, p position) error {
 	return meta.Put(keyPosition, v)
 }
 
-func readPosition(tx *bolt.Tx) (p position, err error) {
-	path := tx.DB().Path()
+func readPosition(tx *bolt.Tx) (position, error) {
+	meta := tx.Bucket(bucketMeta)
+	if meta == nil {
+		return position{}, &DamageError{File: tx.DB().Path(), Reason: "the database file is corrupt: it has no meta bucket"}
+	}
+	return parsePosition(tx.DB().Path(), meta.Get(keyFormat), meta.Get(keyPosition))
+}
+
+// parsePosition decodes the two values of the meta bucket of the file at path.
+func parsePosition(path string, format, value []byte) (p position, err error) {
 	damage := func(reason string) (position, error) {
 		return position{}, &DamageError{File: path, Reason: reason}
 	}
-	meta := tx.Bucket(bucketMeta)
-	if meta == nil {
-		return damage("the database file is corrupt: it has no meta bucket")
-	}
-	if f := meta.Get(keyFormat); len(f) != 4 {
+	if len(format) != 4 || binary.LittleEndian.Uint32(format) == 0 {
 		return damage("the database file is corrupt: it has no format version")
-	} else if v := binary.LittleEndian.Uint32(f); v != formatVersion && v != annotatedFormat {
+	} else if v := binary.LittleEndian.Uint32(format); v != formatVersion && v != annotatedFormat {
 		return position{}, &DamageError{File: path, Cause: ErrFormat,
 			Reason: fmt.Sprintf("format version %d is not supported; this version of meshkv reads format versions up to %d", v, annotatedFormat)}
 	}
-	body, ok := verifyChecksum(checksumContext("", bucketMeta), keyPosition, meta.Get(keyPosition))
+	body, ok := verifyChecksum(checksumContext("", bucketMeta), keyPosition, value)
 	if !ok {
 		return damage("corrupt database file: the checkpoint position fails its checksum")
 	}

@@ -212,3 +212,11 @@ func WriteUnsynced(t *testing.T, s Store, b Batch) {
 		t.Fatal(err)
 	}
 }
+
+// Checkpoint runs a whole checkpoint.
+func Checkpoint(t *testing.T, s Store) {
+	t.Helper()
+	if err := s.(*disk).checkpoint(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}

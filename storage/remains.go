@@ -26,6 +26,12 @@ type remains struct {
 	// incomplete means that earlier writes may be missing from a keyspace that first appears
 	// in the log.
 	incomplete bool
+
+	// These fields describe the tree of the bbolt file that was read.
+	lacksKeyspaces bool // it may have further keyspaces
+	lacksBuckets   bool // that, or the totals of a keyspace are unreadable
+	mayBeStale     bool // a later transaction may have freed its pages
+	continued      bool // see logStart.continues
 }
 
 type keyspaceRemains struct {
@@ -33,7 +39,16 @@ type keyspaceRemains struct {
 	clock   *crdt.Clock
 	pending map[crdt.Dot]struct{}
 
-	gaps []dotRange // contain every cell that is unreadable in the bbolt file
+	// want has the totals that the bbolt file stores, if hasTotals is set, and got those of its
+	// readable elements, without the doubtful cells.
+	want, got totals
+	hasTotals bool
+
+	gaps        []dotRange        // contain every cell that is unreadable in the bbolt file
+	damaged     map[crdt.Dot]bool // the unreadable cells whose dot is known
+	damagedKeys []string          // see damage.Keyspace.Keys
+	doubtful    map[crdt.Dot]bool // the cells that may have been deleted; see adopt
+
 	// frozen means that later clock entries are ignored, because they may cover the cells of a
 	// lost record. dropped has the cells that the log has removed since.
 	frozen  bool
@@ -41,7 +56,10 @@ type keyspaceRemains struct {
 }
 
 // A dotRange is the set of dots strictly between two dots.
-type dotRange struct{ after, before crdt.Dot }
+type dotRange struct {
+	after, before crdt.Dot
+	unknown       bool // it may contain cells that are not in keyspaceRemains.damaged
+}
 
 // lastDot is above every dot, as the zero Dot is below every dot.
 var lastDot = crdt.Dot{Inc: math.MaxUint64, Seq: math.MaxUint64}
@@ -51,7 +69,13 @@ func newRemains() *remains {
 }
 
 func newKeyspaceRemains() *keyspaceRemains {
-	return &keyspaceRemains{cells: make(map[crdt.Dot]*crdt.Cell), clock: crdt.NewClock(), pending: make(map[crdt.Dot]struct{})}
+	return &keyspaceRemains{
+		cells:    make(map[crdt.Dot]*crdt.Cell),
+		clock:    crdt.NewClock(),
+		pending:  make(map[crdt.Dot]struct{}),
+		damaged:  make(map[crdt.Dot]bool),
+		doubtful: make(map[crdt.Dot]bool),
+	}
 }
 
 // readLog applies the readable records of the log, from r.next on. It leaves r.next above all
@@ -195,9 +219,11 @@ func decodeCell(encoded []byte) (*crdt.Cell, error) {
 func (ks *keyspaceRemains) apply(b *KeyspaceBatch) {
 	for _, c := range b.Put {
 		ks.cells[c.Dot] = c
+		delete(ks.doubtful, c.Dot)
 	}
 	for _, d := range b.Drop {
 		delete(ks.cells, d)
+		delete(ks.doubtful, d)
 	}
 	for _, d := range b.PendingAdd {
 		ks.pending[d] = struct{}{}
@@ -215,13 +241,16 @@ func (ks *keyspaceRemains) apply(b *KeyspaceBatch) {
 	}
 }
 
-// state returns the content of the new store, with the cells in the order of their dots.
+// state returns the content of the new store, with the cells in the order of their dots. It adds
+// the doubtful cells to r.loss.
 func (r *remains) state() State {
 	st := State{NodeID: newNodeID(), HLCBound: r.hlcBound, Keyspaces: make(map[string]KeyspaceState)}
 	for name, ks := range r.keyspaces {
 		live := slices.SortedFunc(maps.Keys(ks.cells), crdt.Dot.Compare)
-		if _, damaged := r.loss.Keyspaces[name]; damaged {
+		if loss, damaged := r.loss.Keyspaces[name]; damaged {
 			ks.clock = withoutGaps(ks.clock, ks.gaps)
+			loss.Doubtful = ks.doubtfulKeys()
+			r.loss.Keyspaces[name] = loss
 		}
 		if ks.frozen || len(ks.gaps) > 0 {
 			ks.clock.AddAll(crdt.DotsOf(slices.Concat(live, ks.dropped)...))
@@ -230,10 +259,20 @@ func (r *remains) state() State {
 		cells := make([]*crdt.Cell, len(live))
 		for i, d := range live {
 			cells[i] = ks.cells[d]
+			st.HLCBound = max(st.HLCBound, cells[i].HLC) // the stored bound may be lost
 		}
 		st.Keyspaces[name] = KeyspaceState{Cells: cells, Clock: ks.clock, Pending: dotsOf(ks.pending)}
 	}
 	return st
+}
+
+// doubtfulKeys returns the sorted keys of the doubtful cells.
+func (ks *keyspaceRemains) doubtfulKeys() (keys []string) {
+	for d := range ks.doubtful {
+		keys = append(keys, ks.cells[d].Key)
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
 }
 
 // withoutGaps returns clock without the dots in gaps, which must ascend. The result has no

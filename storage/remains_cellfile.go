@@ -3,210 +3,170 @@ package storage
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"os"
-	"sync/atomic"
-
-	bolt "go.etcd.io/bbolt"
+	"path/filepath"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/damage"
 )
 
-// readCellFile adds the readable content of the bbolt file to r.
-func (r *remains) readCellFile(ctx context.Context, dir string) (err error) {
-	r.loss.WholeKeyspaces, r.incomplete = true, true // until all have been found
-	db, err := openCellFile(dir, true)
-	if errors.Is(err, ErrDamaged) || errors.Is(err, os.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
+// readCellFile returns the readable content of the bbolt file; see remains.adoptOrphans for guess. It does
+// not use bbolt, which cannot open a file without a meta page.
+func readCellFile(ctx context.Context, dir string, guess NameGuess) (r *remains, err error) {
+	path := filepath.Join(dir, cellFileName)
+	info, err := os.Stat(path)
+	if errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 {
+		r = newLostRemains()
+		r.assess()
+		return r, nil
 	}
-	defer func() { err = errors.Join(err, db.Close()) }()
-	data, err := mapFile(db.Path())
+	data, err := mapFile(path)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, unmapFile(data)) }()
-	pageSize := db.Info().PageSize
-	w := pageWalk{pageCheck{data: data, pageSize: uint64(pageSize), seen: make([]atomic.Bool, len(data)/pageSize)}}
-
-	var root uint64
-	var p position
-	err = catchFaults(db.Path(), func() error {
-		return db.View(func(tx *bolt.Tx) (err error) {
-			root = uint64(tx.Cursor().Bucket().Root())
-			p, err = readPosition(tx)
-			return err
-		})
-	})
-	if err != nil && (!errors.Is(err, ErrDamaged) || errors.Is(err, ErrFormat)) {
-		return err
+	log, err := readLogStart(dir)
+	if err != nil {
+		return nil, err
 	}
-	r.nodeID, r.next, r.hlcBound = p.nodeID, p.next, p.hlcBound
-
-	var keyspaces []byte
-	w.tree(root, nil, func(key, value []byte) {
-		if bytes.Equal(key, bucketKeyspaces) {
-			keyspaces = value
-		}
-	})
-	complete := p.next != 0
-	w.bucket(keyspaces, func(name, bucket []byte) {
-		if name == nil || ctx.Err() != nil || !r.readKeyspace(&w, string(name), bucket) {
-			complete = false
-		}
-	})
-	r.incomplete = !complete || len(r.keyspaces) < p.keyspaces
-	r.loss.WholeKeyspaces = r.incomplete
-	return ctx.Err()
+	survey := surveyPages(ctx, data)
+	r, err = readBestTree(ctx, data, &survey, log)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.adoptOrphans(ctx, data, survey.buckets, guess); err != nil {
+		return nil, err
+	}
+	r.assess()
+	return r, ctx.Err()
 }
 
-// readKeyspace adds the readable content of a keyspace's bucket to r. It reports false if
-// there is none, in which case the name may be damaged too.
-func (r *remains) readKeyspace(w *pageWalk, name string, bucket []byte) bool {
-	parts := make(map[string][]byte)
-	w.bucket(bucket, func(key, value []byte) { parts[string(key)] = value })
-	want, hasTotals := parseTotals(name, parts[string(keyTotals)])
+func readLogStart(dir string) (l logStart, err error) {
+	firsts, err := listSegments(dir)
+	if err != nil || len(firsts) == 0 {
+		return l, err
+	}
+	end, err := readLogEnd(dir)
+	return logStart{first: firsts[0], nodeID: end.nodeID}, err
+}
 
-	ks := newKeyspaceRemains()
-	var got totals
-	var loss damage.Keyspace
-	// Cells are sorted by dot, so an unreadable one lies between its readable neighbors.
-	var last crdt.Dot
-	sum := checksumContext(name, bucketCells)
-	w.bucket(parts[string(bucketCells)], func(key, value []byte) {
-		open := len(ks.gaps) > 0 && ks.gaps[len(ks.gaps)-1].before == lastDot
-		_, intact := verifyChecksum(sum, key, value)
-		c, err := decodeCell(value[min(4, len(value)):])
-		if !intact || err != nil {
-			if err == nil && len(loss.Keys) < damage.MaxKeys {
-				loss.Keys = append(loss.Keys, c.Key)
-			}
-			if !open {
-				ks.gaps = append(ks.gaps, dotRange{last, lastDot})
-			}
+// newLostRemains returns the content of a file that has no readable tree.
+func newLostRemains() *remains {
+	r := newRemains()
+	r.lacksKeyspaces, r.lacksBuckets = true, true
+	return r
+}
+
+// readTree returns the content that one root of the file leads to.
+func readTree(ctx context.Context, data []byte, root treeRoot) (*remains, error) {
+	w := newPageWalk(data, root)
+	p, keyspaces, err := w.root(root.id)
+	if errors.Is(err, ErrFormat) {
+		return nil, err
+	}
+	r := newRemains() // after any other error, the position is unknown
+	r.nodeID, r.next, r.hlcBound = p.nodeID, p.next, p.hlcBound
+	w.bucket(keyspaces, func(name, bucket []byte) {
+		if name == nil || ctx.Err() != nil {
+			r.lacksKeyspaces = true
 			return
 		}
-		if open {
-			ks.gaps[len(ks.gaps)-1].before = c.Dot
+		ks := readKeyspaceRemains(w, string(name), bucket)
+		if !ks.hasTotals && ks.got == (totals{}) { // the name may be damaged too
+			r.lacksKeyspaces = true
+			return
 		}
-		got.cells.add(elementHash(key, value))
-		ks.cells[c.Dot], last = c, c.Dot
+		r.keyspaces[string(name)] = ks
+		r.lacksBuckets = r.lacksBuckets || !ks.hasTotals
 	})
+	r.lacksKeyspaces = r.lacksKeyspaces || len(r.keyspaces) < p.keyspaces
+	r.lacksBuckets = r.lacksBuckets || r.lacksKeyspaces
+	return r, ctx.Err()
+}
+
+// readKeyspaceRemains returns the readable content of a keyspace's bucket.
+func readKeyspaceRemains(w *pageWalk, name string, bucket []byte) *keyspaceRemains {
+	parts := make(map[string][]byte)
+	w.bucket(bucket, func(key, value []byte) { parts[string(key)] = value })
+	ks := newKeyspaceRemains()
+	ks.want, ks.hasTotals = parseTotals(name, parts[string(keyTotals)])
+	ks.readCells(w, name, parts[string(bucketCells)])
+
 	dec := crdt.NewDecoder()
 	w.bucket(parts[string(bucketClock)], func(key, value []byte) {
 		if body, ok := verifyChecksum(checksumContext(name, bucketClock), key, value); ok {
 			dec.Reset(body)
 			if inc, entry, err := dec.Entry(); err == nil {
-				got.clock.add(elementHash(key, value))
+				ks.got.clock.add(elementHash(key, value))
 				ks.clock.Set(inc, entry)
 			}
 		}
 	})
 	w.bucket(parts[string(bucketPending)], func(key, value []byte) {
-		if _, ok := verifyChecksum(checksumContext(name, bucketPending), key, value); ok && len(key) == 16 {
-			got.pending.add(elementHash(key, value))
+		if _, ok := verifyChecksum(checksumContext(name, bucketPending), key, value); ok && len(key) == dotKeySize {
+			ks.got.pending.add(elementHash(key, value))
 			ks.pending[keyDot(key)] = struct{}{}
 		}
 	})
-
-	switch {
-	case !hasTotals && got == (totals{}):
-		return false
-	case hasTotals && got == want:
-		ks.gaps = nil
-	default:
-		if loss.Values = int(want.cells.count - got.cells.count); !hasTotals || loss.Values < 0 {
-			loss.Values = -1
-		}
-		if lostAnywhere := got.cells != want.cells && len(ks.gaps) == 0; lostAnywhere || !hasTotals {
-			ks.gaps = []dotRange{{before: lastDot}}
-		}
-		r.loss.Keyspaces[name] = loss
-	}
-	r.keyspaces[name] = ks
-	return true
+	return ks
 }
 
-// A pageWalk reads the B+trees of a damaged bbolt file. Its methods call visit for each element
-// in key order, and with a nil key and value wherever elements may be missing.
-//
-// It follows only pointers that look right, and does not search the rest of the file, because
-// free pages hold deleted values with valid checksums.
-type pageWalk struct{ pages pageCheck }
-
-// bucket walks a nested bucket, given its value in the parent bucket.
-func (w *pageWalk) bucket(header []byte, visit func(key, value []byte)) {
-	if len(header) >= bucketHeaderSize && binary.NativeEndian.Uint64(header) != 0 {
-		w.tree(binary.NativeEndian.Uint64(header), nil, visit)
-		return
-	}
-	if len(header) >= bucketHeaderSize+pageHeaderSize {
-		if p, err := w.pages.parse(0, header[bucketHeaderSize:]); err == nil {
-			w.leaf(p, visit)
+// readCells reads the bucket of cells. They are sorted by dot, so an unreadable one lies between its
+// readable neighbors.
+func (ks *keyspaceRemains) readCells(w *pageWalk, name string, bucket []byte) {
+	var last crdt.Dot
+	disordered := false // a damaged offset has led to another cell
+	sum := checksumContext(name, bucketCells)
+	w.bucket(bucket, func(key, value []byte) {
+		open := len(ks.gaps) > 0 && ks.gaps[len(ks.gaps)-1].before == lastDot
+		_, intact := verifyChecksum(sum, key, value)
+		c, err := decodeCell(value[min(checksumSize, len(value)):])
+		if intact && err == nil {
+			if open {
+				ks.gaps[len(ks.gaps)-1].before = c.Dot
+			}
+			disordered = disordered || c.Dot.Compare(last) <= 0
+			if ks.cells[c.Dot] == nil {
+				ks.got.cells.add(elementHash(key, value))
+			}
+			ks.cells[c.Dot], last = c, c.Dot
 			return
 		}
-	}
-	visit(nil, nil)
-}
-
-// tree walks the subtree at page id, whose first key must be first unless that is nil. It
-// terminates because pageCheck.page returns each page only once.
-func (w *pageWalk) tree(id uint64, first []byte, visit func(key, value []byte)) {
-	var p page
-	err := catchFaults("", func() (err error) {
-		p, err = w.pages.page(id)
-		p.bytes = bytes.Clone(p.bytes) // so that an unreadable sector faults here
-		return err
+		if !open {
+			ks.gaps = append(ks.gaps, dotRange{after: last, before: lastDot})
+		}
+		if err == nil && len(ks.damagedKeys) < damage.MaxKeys {
+			ks.damagedKeys = append(ks.damagedKeys, c.Key)
+		}
+		if err == nil && bytes.Equal(key, dotKey(nil, c.Dot)) {
+			ks.damaged[c.Dot] = true
+		} else {
+			ks.gaps[len(ks.gaps)-1].unknown = true
+		}
 	})
-	switch {
-	case err != nil, first != nil && !bytes.Equal(p.firstKey(), first):
-		visit(nil, nil)
-	case p.flags == branchPage:
-		for i := range p.count {
-			if key, child, ok := p.branchElement(i); ok {
-				w.tree(child, key, visit)
-			} else {
-				visit(nil, nil)
-			}
+	if disordered {
+		ks.gaps = []dotRange{{before: lastDot, unknown: true}}
+	}
+}
+
+// assess compares what was read from the file with its totals, and records the loss.
+func (r *remains) assess() {
+	r.incomplete = r.lacksKeyspaces || r.next == 0
+	r.loss.WholeKeyspaces = r.incomplete
+	for name, ks := range r.keyspaces {
+		loss := damage.Keyspace{Values: int(ks.want.cells.count - ks.got.cells.count), Keys: ks.damagedKeys}
+		switch {
+		case ks.hasTotals && ks.got.cells == ks.want.cells:
+			ks.gaps, loss.Keys = nil, nil
+		case !ks.hasTotals || len(ks.gaps) == 0 || r.mayBeStale: // the pages of a stale tree may have been reused
+			ks.gaps = []dotRange{{before: lastDot}}
 		}
-		if !p.countIsPlausible() {
-			visit(nil, nil)
+		if !ks.hasTotals || loss.Values < 0 || loss.Values == 0 && len(ks.gaps) > 0 {
+			loss.Values = -1
 		}
-	default:
-		w.leaf(p, visit)
+		if !ks.hasTotals || ks.got != ks.want {
+			r.loss.Keyspaces[name] = loss
+		}
 	}
-}
-
-func (w *pageWalk) leaf(p page, visit func(key, value []byte)) {
-	for i := range p.count {
-		_, key, value, _ := p.leafElement(i)
-		visit(key, value)
-	}
-	if !p.countIsPlausible() {
-		visit(nil, nil)
-	}
-}
-
-// firstKey returns nil if p has no readable first key.
-func (p page) firstKey() (key []byte) {
-	switch {
-	case p.count == 0:
-	case p.flags == branchPage:
-		key, _, _ = p.branchElement(0)
-	default:
-		_, key, _, _ = p.leafElement(0)
-	}
-	return key
-}
-
-// countIsPlausible reports whether the first key directly follows the elements, as bbolt writes it.
-func (p page) countIsPlausible() bool {
-	offset := pageHeaderSize // of the first element's key offset
-	if p.flags != branchPage {
-		offset += 4
-	}
-	return p.count == 0 || int(binary.NativeEndian.Uint32(p.bytes[offset:])) == p.count*pageElementSize
 }

@@ -18,9 +18,9 @@ import (
 	"github.com/meshkv/meshkv/internal/model/damage"
 )
 
-// Salvage replaces the closed, damaged store in dir with one that holds every readable value.
-// It keeps the damaged files and a report in a new subdirectory, damaged-<n>, and returns its
-// path. If the store is intact, Salvage changes nothing and returns "".
+// Salvage replaces the closed, damaged store in dir with one that holds every readable value
+// that the store still refers to. It keeps the damaged files and a report in a new subdirectory,
+// damaged-<n>, and returns its path. If the store is intact, Salvage changes nothing and returns "".
 //
 // The new clocks cover no write whose value may have been lost, so anti-entropy restores such
 // values instead of deleting them at the peers.
@@ -29,6 +29,19 @@ import (
 // crashes, the store stays damaged. The type of the loss is not covered by the compatibility
 // promise.
 func Salvage(ctx context.Context, dir string, review func(*State, damage.Loss) error) (keptIn string, err error) {
+	return salvageStore(ctx, dir, nil, review)
+}
+
+// Scavenge is like [Salvage], but also keeps the intact values that a lost part of the store may
+// have referred to. Some of them may have been deleted or overwritten, so the loss lists their keys.
+func Scavenge(ctx context.Context, dir string, guess NameGuess, review func(*State, damage.Loss) error) (keptIn string, err error) {
+	if guess == nil {
+		guess = func(map[string][]*crdt.Cell) []string { return nil }
+	}
+	return salvageStore(ctx, dir, guess, review)
+}
+
+func salvageStore(ctx context.Context, dir string, guess NameGuess, review func(*State, damage.Loss) error) (keptIn string, err error) {
 	files, err := storeFiles(dir)
 	if err != nil {
 		return "", err
@@ -45,8 +58,8 @@ func Salvage(ctx context.Context, dir string, review func(*State, damage.Loss) e
 		return "", cause
 	}
 
-	r := newRemains()
-	if err := r.readCellFile(ctx, dir); err != nil {
+	r, err := readCellFile(ctx, dir, guess)
+	if err != nil {
 		return "", err
 	}
 	if err := r.readLog(ctx, dir); err != nil {
@@ -56,7 +69,7 @@ func Salvage(ctx context.Context, dir string, review func(*State, damage.Loss) e
 	if err := review(&st, r.loss); err != nil {
 		return "", err
 	}
-	return replaceStore(dir, st, r.next, fmt.Sprintf("%v\nUnreadable:\n%v", cause, r.loss))
+	return replaceStore(dir, st, r.next, fmt.Sprintf("%v\nUnreadable:\n%s", cause, r.loss.Report()))
 }
 
 // storeFiles returns the paths of the store's files that exist in dir.
@@ -136,14 +149,15 @@ func copyFile(from, to string) error {
 	return errors.Join(err, durable.SyncFile(out), out.Close())
 }
 
-// writeNewCellFile writes st to a bbolt file under the temporary name.
+// writeNewCellFile writes st to a bbolt file under the temporary name. It writes the position last,
+// so that a later salvage cannot take the root of an earlier transaction for a complete checkpoint.
 func writeNewCellFile(dir string, st State, next uint64) (err error) {
 	db, err := createNewCellFile(dir)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	p := position{nodeID: st.NodeID, next: next, hlcBound: st.HLCBound, keyspaces: len(st.Keyspaces)}
+	p := position{nodeID: st.NodeID, hlcBound: st.HLCBound, keyspaces: len(st.Keyspaces)}
 	if err := db.Update(func(tx *bolt.Tx) error { return initCellFile(tx, p) }); err != nil {
 		return err
 	}
@@ -171,7 +185,8 @@ func writeNewCellFile(dir string, st State, next uint64) (err error) {
 			return err
 		}
 	}
-	return nil
+	p.next = next
+	return db.Update(func(tx *bolt.Tx) error { return putPosition(tx.Bucket(bucketMeta), p) })
 }
 
 // putSomeCells stores as many cells as one transaction may take, and returns the others.

@@ -19,8 +19,8 @@ func (a *app) salvageCommand() *cobra.Command {
 		Short: "Keep the readable data of a stopped node whose store is damaged",
 		Long: "Rebuild the store of eventual keyspaces in the data directory DIR from every value that is still readable, and list what\n" +
 			"was lost. The damaged files and that list stay in DIR/damaged-N. A key whose latest write was lost is missing, or has an\n" +
-			"earlier value. A deleted key may be back. A store without damage is left unchanged. Strong keyspaces are not\n" +
-			"examined.",
+			"earlier value. A deleted key may be back: if the file no longer shows which values are current, the command\n" +
+			"keeps them all, and lists their keys. A store without damage is left unchanged. Strong keyspaces are not examined.",
 		Example: "  sudo meshkv salvage /var/lib/meshkv",
 		Args:    exactArgs("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -31,6 +31,9 @@ func (a *app) salvageCommand() *cobra.Command {
 			r, err := agent.Salvage(cmd.Context(), args[0])
 			if err != nil {
 				return fmt.Errorf("salvage: %w", err)
+			}
+			if r.StrongFiles != "" {
+				a.note("the strong keyspaces in " + r.StrongFiles + " were not examined; only other voters or a backup can replace damaged ones")
 			}
 			if r.DamagedFiles == "" {
 				return a.printDone(r, "", "the store is not damaged; nothing was changed")

@@ -350,7 +350,7 @@ func (m *Manager) FencedReason() string {
 func (m *Manager) fencedProblem() problem.Problem {
 	fix := "restart it"
 	if m.dataDir != "" {
-		fix = "stop it, move " + filepath.Join(m.dataDir, "strong") + " aside, and start it again"
+		fix = "stop it, move " + filepath.Join(m.dataDir, Dir) + " aside, and start it again"
 	}
 	return problem.Problem{
 		Code:    problem.SecondTable,

@@ -23,6 +23,9 @@ import (
 	"github.com/meshkv/meshkv/node/strong"
 )
 
+// Dir is the subdirectory of the data directory that holds a server's Raft state.
+const Dir = "strong"
+
 // openTimeout is how long a call waits for a local replica that is being opened.
 const openTimeout = 3 * time.Second
 
@@ -104,7 +107,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 
 		Name:         m.cfg.Name,
 		Zone:         c.Zone,
-		Dir:          filepath.Join(cmp.Or(c.DataDir, m.tempDir), "strong"),
+		Dir:          filepath.Join(cmp.Or(c.DataDir, m.tempDir), Dir),
 		SystemVoters: c.SystemVoters,
 		Listener:     c.Listener,
 		Dial:         m.cfg.Mesh.DialServer,
