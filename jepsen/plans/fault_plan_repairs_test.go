@@ -98,6 +98,9 @@ func (r *faultRun) scope(s operator.Step, whole bool) (features []*feature, pref
 // An effect returns the values that a command may leave in a key whose value is now.
 type effect func(f *feature, model *operator.Register, now string) operator.Values
 
+// skipsMovedPrefix matches the warning of a command whose source lacks the keys of movedFeature.
+var skipsMovedPrefix = regexp.MustCompile(`warning: .*"` + movedPrefix + `".*meshkv import`)
+
 // rewrite adds a command to the models. If the command has failed, or has listed a key as
 // skipped, the key may also be unchanged.
 func (r *faultRun) rewrite(s operator.Step, features []*feature, res result, e effect) {
@@ -109,6 +112,7 @@ func (r *faultRun) rewrite(s operator.Step, features []*feature, res result, e e
 				name = "files rollback"
 			}
 			listed := regexp.MustCompile(`skip.*` + name).MatchString(res.stdout + res.stderr)
+			listed = listed || f.name == movedFeature && skipsMovedPrefix.MatchString(res.stderr)
 			model.Rewrite(func(now string) operator.Values {
 				if listed || res.code != codeOK {
 					return e(f, model, now).With(now)
@@ -187,6 +191,11 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	if s.Procedure == operator.RollbackFile && subject.keyspace == stateSpace {
 		return "the keyspace is strong"
 	}
+	moved := r.feature(movedFeature)
+	movedOver := moved != nil && r.saved != nil && r.saved.movedTo == stateSpace && moved.keyspace == configSpace
+	if movedOver && subject.keyspace == configSpace && s.Procedure != operator.Undo {
+		r.saved = nil // it has what an earlier move has left in that keyspace, which no model describes
+	}
 	if r.saved == nil {
 		r.save(s)
 		r.mistake = nil
@@ -201,6 +210,9 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	at, keyspace, saved := r.operatorAt(s), subject.keyspace, r.saved
 	usesHistory := s.Procedure == operator.Undo || s.Procedure == operator.Rollback
 	features, prefix := r.scope(s, s.Has(operator.Whole) || !usesHistory)
+	if movedOver && keyspace == stateSpace && !usesHistory { // the file's keys follow the prefix
+		features = append(features, moved)
+	}
 	p := policy{overwrites: true, deletes: true}
 	e := func(f *feature, model *operator.Register, now string) operator.Values {
 		return p.apply(f, now, saved.of(model).Visible())

@@ -51,6 +51,7 @@ func TestDescriptionSurvives(t *testing.T) {
 			{"put", "app/k", "1"},
 			{"keyspace", "set", "app", "--max-value", "1KiB", "--max-keys", "9", "--max-bytes", "1MiB", "--rate", "50", "--settle-after", "1m",
 				"--schema", writeFile(t, `{"type":"number"}`), "--order", "causal", "--history", "2h"},
+			{"keyspace", "set", "config", "--consul-keyspace", "state", "--consul-prefix", "app/"},
 			{"keyspace", "freeze", "app"},
 		} {
 			bed.mustOn(old, args...)
@@ -60,7 +61,7 @@ func TestDescriptionSurvives(t *testing.T) {
 			eventual, strong := reflect.ValueOf(samples[0]), reflect.ValueOf(samples[1])
 			for i := range eventual.NumField() {
 				name := eventual.Type().Field(i).Name
-				if eventual.Field(i).IsZero() && strong.Field(i).IsZero() && name != "Consul" {
+				if eventual.Field(i).IsZero() && strong.Field(i).IsZero() {
 					t.Errorf("no keyspace has %s", name)
 				}
 			}

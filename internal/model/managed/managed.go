@@ -31,7 +31,7 @@ const (
 )
 
 // Moved is the reason for leaving alone what a move of a Consul prefix has written.
-const Moved undo.Reason = "a move of the Consul prefix has written it; the history of the strong keyspace has the time before the move"
+const Moved undo.Reason = "a move of the Consul prefix has written it; for the time before the move, repeat the command with the key's name in the strong keyspace"
 
 // consulSemaphore is the value of Flags with which Consul's clients mark the keys of a semaphore.
 // The key that lists the holders has no lease session.
