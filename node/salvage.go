@@ -90,7 +90,7 @@ func storedNames(found map[string][]*crdt.Cell) []string {
 
 // salvageStore salvages the node's store, which has failed with cause, provided that other
 // members replicate whatever was lost. Otherwise it changes nothing. Unlike [Salvage], it keeps no
-// doubtful value, because nobody is there to check it.
+// doubtful value, because no operator checks it.
 func (n *Node) salvageStore(ctx context.Context, cause error) error {
 	dir := n.cfg.DataDir
 	wishes, err := replicas.StoredWishes(dir, n.cfg.Keyspaces)

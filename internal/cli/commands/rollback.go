@@ -74,7 +74,7 @@ func (a *app) rollbackTo(ctx context.Context, o transfer.UndoOptions, yes bool) 
 	began := time.Now()
 	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() {
-		defer a.promiseUndo(ctx, &plan, began, "to undo the rollback, repeat it with --to "+plan.Moment(plan.UndoTo))
+		defer promiseUndo(ctx, a.stderr, a.dialer(), &plan, began, "to undo the rollback, repeat it with --to "+plan.Moment(plan.UndoTo))
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():

@@ -80,7 +80,7 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 	began := time.Now()
 	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() && plan.Client != "" {
-		a.promiseUndo(ctx, &plan, began, fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
+		promiseUndo(ctx, a.stderr, a.dialer(), &plan, began, fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
 			o.Address(), display.ShellQuote(plan.Moment(plan.UndoTo)), display.ShellQuote(plan.Client)))
 	}
 	switch {

@@ -3,6 +3,7 @@ package commands
 import (
 	"context"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/cli/notes"
@@ -12,11 +13,11 @@ import (
 
 // promiseUndo prints how to undo the writes that an undo or a rollback has made since began, or why that
 // will not work.
-func (a *app) promiseUndo(ctx context.Context, plan *transfer.Plan, began time.Time, promise string) {
+func promiseUndo(ctx context.Context, w io.Writer, d *remote.Dialer, plan *transfer.Plan, began time.Time, promise string) {
 	note := notes.Unconfirmed(promise)
-	_ = a.withNode(ctx, func(ctx context.Context, c remote.Node) error { // without a node, the promise stays unconfirmed
+	_ = d.Do(ctx, func(ctx context.Context, c remote.Node) error { // without a node, the promise stays unconfirmed
 		note = notes.Undoable(ctx, c, plan.Name, plan.Prefix, began, promise)
 		return nil
 	})
-	fmt.Fprintln(a.stderr, "meshkv: "+note)
+	fmt.Fprintln(w, "meshkv: "+note)
 }

@@ -54,7 +54,7 @@ func (e *Eraser) linksOf(g system.Generation) (address string, links []system.Li
 }
 
 // counterpart returns what corresponds to a key of keyspace on the other side of l. An empty key stands
-// for all keys. Current is set if that side is a mere copy, whose current value nobody keeps up to date.
+// for all keys. Current is set if that side is a mere copy, which does not receive later writes.
 func counterpart(l system.Link, keyspace, key string) (c client.ErasureCopy, linked bool) {
 	switch {
 	case l.Prefix != "":
