@@ -258,13 +258,13 @@ func (c *Call) Scopes() []Scope {
 		for i := range c.Steps {
 			scopes[i] = Scope{Right: RightWrite, Keyspace: c.Keyspace, Key: c.Steps[i].Key}
 		}
+		if c.Update != nil && c.Update.Override {
+			scopes = append(scopes, Scope{Right: RightAdmin, Keyspace: c.Keyspace})
+		}
 		if c.OnlyMissing {
 			for i := range c.Steps {
 				scopes = append(scopes, Scope{Right: RightRead, Keyspace: c.Keyspace, Key: c.Steps[i].Key})
 			}
-		}
-		if c.Update != nil && c.Update.Override {
-			scopes = append(scopes, Scope{Right: RightAdmin, Keyspace: c.Keyspace})
 		}
 		return scopes
 	case op.ScopeStrong:
