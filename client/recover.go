@@ -86,7 +86,7 @@ type EpochOptions struct {
 	// clock, and estimates the number above which new revisions would start.
 	DryRun bool `json:"dry_run,omitempty"`
 	// Shadow creates the keyspace even if an eventual one has its name. That one stays readable with
-	// [EventualSuffix]. Versions before 0.6 ignore the option, and fail with ErrNeedsStrong.
+	// [EventualSuffix]. Versions before 0.6 reject the option with ErrBadRequest.
 	Shadow bool `json:"shadow,omitempty"`
 }
 

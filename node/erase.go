@@ -154,6 +154,9 @@ func (n *Node) executeErasure(ctx context.Context, c *client.Call, fromPeer bool
 		}
 		return n.eraser.EraseRemoved(ctx, c.Keyspace)
 	case client.OpRecordCopy:
+		if strings.Contains(c.Key, "/") {
+			return nil, n.removed.MarkRestored(c)
+		}
 		return nil, n.eraser.RecordCopy(ctx, c.Key, c.Keyspace)
 	case client.OpErasure:
 		if fromPeer {

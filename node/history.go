@@ -28,6 +28,7 @@ func (n *Node) newHistory() *history.Keeper {
 		Server:          n.cfg.Server,
 		StrongRetention: n.cfg.StrongHistory,
 		CheckCapacity:   n.capacity.Check,
+		IsRemoved:       n.isRemoved,
 		Level:           n.upgraded.Level,
 		Now:             n.cfg.now,
 		Logger:          n.log,

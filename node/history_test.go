@@ -67,9 +67,11 @@ func TestSeniorNodesKeepHistory(t *testing.T) {
 			t.Errorf("right after a keeper has failed: got %+v, %v", p, err)
 		}
 		nodetest.Await(t, "a substitute keeps the history", func() bool { return slices.Equal(keepersOf(all), []string{"y", "x", "w"}) })
+		must(seed.Node.ChangeSettings(t.Context(), "ks", client.SettingsChange{History: new("1m")}))
 		mustRemove(t, seed.Node, "ks")
+		nodetest.Settle(time.Minute)
 		if got := keepersOf(all); got != nil {
-			t.Errorf("%v still have the history of a removed keyspace", got)
+			t.Errorf("%v still have the history of a removed keyspace after its period", got)
 		}
 	})
 }

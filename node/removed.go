@@ -26,6 +26,7 @@ func (n *Node) newRemoved() *removed.Keeper {
 		Registry:  n.registry,
 		Directory: n.directory,
 		Forwarder: n.forward,
+		History:   n.history,
 		Current: func(name string, mode client.Mode) (uint64, bool) {
 			if mode == client.ModeStrong {
 				e, _ := n.strong.Entry(name)

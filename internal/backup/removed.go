@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 // RemovedOptions configure [RestoreRemoved].
@@ -112,16 +113,31 @@ func (r *removedRestore) run(ctx context.Context) error {
 		return err
 	}
 	k := &report.Keyspaces[0]
-	switch {
-	case k.State == StateOccupied && r.opts.Wins == WinsPresent:
+	if k.State == StateOccupied && r.opts.Wins == WinsPresent {
 		return nil
-	case r.removed.Mode == client.ModeEventual:
+	}
+	r.linkHistory(ctx)
+	if r.removed.Mode == client.ModeEventual {
 		return r.addLateWrites(ctx, k)
 	}
 	err := r.addNXKeys(ctx, k)
 	report.Keys = k.Keys
 	return err
 }
+
+// linkHistory makes the history from before the removal readable again. A failure is no reason to stop.
+func (r *removedRestore) linkHistory(ctx context.Context) {
+	if r.opts.As != "" || r.opts.DryRun {
+		return
+	}
+	_, err := r.conn.Call(ctx, &client.Call{Op: client.OpRecordCopy, Keyspace: r.name(), Key: pathOf(r.removed)})
+	if err != nil && !reply.IsUnknownOperation(err) { // version 0.5 keeps no such history
+		r.conn.Notef("warning: the history of %s from before its removal stays unreadable: %s", r.name(), display.Printable(err.Error()))
+	}
+}
+
+// pathOf returns the MODE/GENERATION by which calls select a removal.
+func pathOf(r *client.RemovedKeyspace) string { return fmt.Sprintf("%s/%d", r.Mode, r.Generation) }
 
 // command returns the command that restores the same removal, with further flags.
 func (r *removedRestore) command(flags string) string {

@@ -90,7 +90,7 @@ func (r *removedRestore) choose(ctx context.Context, name string, all []client.R
 // inspect sets r.kept. A node of version 0.5 knows only the copies.
 func (r *removedRestore) inspect(ctx context.Context) error {
 	r.kept = original.Inventory{}
-	call := &client.Call{Op: client.OpInspectRemoved, Keyspace: r.removed.Name, Key: fmt.Sprintf("%s/%d", r.removed.Mode, r.removed.Generation)}
+	call := &client.Call{Op: client.OpInspectRemoved, Keyspace: r.removed.Name, Key: pathOf(r.removed)}
 	text, err := reply.Document[[]byte](r.conn.Call(ctx, call))
 	if reply.IsUnknownOperation(err) {
 		return nil
@@ -144,7 +144,7 @@ func (r *removedRestore) input(ctx context.Context, f original.File) bulk.Input 
 
 // ReadKept returns the contents of a file of a removed keyspace. call must reach the node that keeps it.
 func ReadKept(ctx context.Context, call func(context.Context, *client.Call) (client.Reply, error), k *client.RemovedKeyspace, name original.Name) io.Reader {
-	path := fmt.Sprintf("%s/%d", k.Mode, k.Generation)
+	path := pathOf(k)
 	if name != original.Copy {
 		path += "/" + string(name)
 	}

@@ -88,7 +88,7 @@ func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 	}
 	err := r.createStrong(ctx, t)
 	switch {
-	case errors.Is(err, client.ErrNeedsStrong): // a node of version 0.5
+	case errors.Is(err, client.ErrBadRequest): // a node of version 0.5 rejects the option
 		return r.errOtherMode(t)
 	case err != nil || !r.opts.DryRun:
 		r.kept.Stubs = append(r.kept.Stubs, client.ModeEventual) // it may be newer than the inventory

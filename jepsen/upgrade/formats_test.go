@@ -81,7 +81,7 @@ var formats = []format{
 		binary: []string{"internal/backup/original.frameC*", "internal/backup/original.frameLive*", "internal/backup/original.frameEnd*",
 			"internal/backup/original.NXKeys*", "internal/backup/original.wholePrefix*", "internal/backup/original.latePrefix*"}},
 	{name: "removal-notes", number: "internal/model/reservation.format", binary: []string{"internal/model/reservation.Kind", "internal/model/reservation.entryBytes*",
-		"node/internal/system.seenPrefix*", "node/internal/system.deliberatePrefix*", "node/internal/system.reservedPrefix*"}},
+		"node/internal/system.seenPrefix*", "node/internal/system.deliberatePrefix*", "node/internal/system.reservedPrefix*", "node/internal/system.restoredPrefix*"}},
 	{name: "once-per", binary: []string{"internal/cli/cronlock.KeySuffix*", "internal/cli/cronlock.recordLayout*", "internal/cli/cronlock.Tolerance*"}},
 	{name: "security-records", files: `security/records`, binary: []string{"trust.Statement"}},
 	{name: "audit-log", files: `audit\.log`, json: []string{"internal/base/audit.Event"}},

@@ -1,11 +1,15 @@
 package commands
 
 import (
+	"bytes"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
-func TestHistoryOfRestoredKeyspaceStartsAfterItsRemoval(t *testing.T) {
+func TestUndoOfRestoredKeyspaceStopsAtItsRemoval(t *testing.T) {
 	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
 		server.do("put ks/a good")
 		early := pause()
@@ -15,10 +19,7 @@ func TestHistoryOfRestoredKeyspaceStartsAfterItsRemoval(t *testing.T) {
 		restored := pause()
 
 		agent.expect("undo ks --node a1 --since "+early, codeError, `(?s)lacks the changes before 20.*incomplete`)
-		agent.expect("history ks --since "+early, codeError, "changes may be missing")
-		agent.expect("keyspace rollback ks --to "+beforeRemoval, codeError, "history starts at")
-		agent.expect("get ks/a --at "+beforeRemoval, codeError, "history starts at")
-		agent.expect("export ks --at "+beforeRemoval, codeError, "history starts at")
+		agent.expect("keyspace rollback ks --to "+beforeRemoval, codeError, "no undo reaches back beyond that; 'meshkv export ks --at")
 		agent.expect("keyspace info ks", codeOK, `undo +\d+s back, to 20`)
 		server.values("a=good b=bad")
 		pause()
@@ -37,4 +38,67 @@ func TestHistoryOfRestoredKeyspaceStartsAfterItsRemoval(t *testing.T) {
 		agent.expect("undo ks --since "+early, codeError, `(?s)skip +b .*may have been restored.*incomplete`)
 		server.values("a=good b=bad")
 	})
+}
+
+func TestHistoryReturnsWithRestoredKeyspace(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, strong bool) {
+		server.do("put ks/a good", "put ks/secret "+pastSecret)
+		early := pause()
+		agent.do("put ks/a bad", "put ks/b bad")
+		beforeRemoval := pause()
+		server.do("keyspace rm ks")
+		nodetest.Settle(10 * time.Second)
+		server.m.Restart()
+		agent.m.Restart()
+		nodetest.AwaitReady(t, server.m, agent.m)
+		if !strong {
+			agent.do("put ks/beat 1")
+			pause()
+			agent.expect("get ks/a --at "+early, codeError, "history starts at")
+		}
+		server.do("keyspace restore ks --wins missing")
+		pause()
+		agent.expect("get ks/a --at "+early, codeOK, "^good")
+		agent.expect("get ks/a --at "+beforeRemoval, codeOK, "^bad")
+		agent.expect("get ks/b --at "+early, codeNotFound, "")
+		agent.expect("export ks --at "+early, codeOK, `(?s)"good".*`+pastSecret)
+		agent.expect("history ks --since "+early, codeError, `(?s)good.*no undo reaches`)
+
+		server.do("del ks/secret", "erase ks/secret --yes")
+		agent.expect("get ks/secret --at "+early, codeError, "erased")
+		agent.expect("get ks/a --at "+early, codeOK, "^good")
+		checkNotOnDisk(t, pastSecret, server, agent)
+
+		server.do("keyspace set ks --history 0", "keyspace set ks --history 1h")
+		nodetest.Settle(5 * time.Second)
+		agent.expect("get ks/a --at "+early, codeError, "history starts at")
+	})
+}
+
+func TestEraseReachesHistoryOfRemovedKeyspace(t *testing.T) {
+	for _, erase := range []string{"erase ks/a --yes", "keyspace rm ks --erase --yes"} {
+		t.Run(erase, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
+				server.do("put ks/a "+pastSecret, "put ks/a again-"+pastSecret)
+				pause()
+				server.do("keyspace rm ks")
+				nodetest.Settle(10 * time.Second)
+				server.do(erase)
+				checkNotOnDisk(t, pastSecret, server, agent)
+			})
+		})
+	}
+}
+
+const pastSecret = "correct-horse-battery"
+
+func checkNotOnDisk(t *testing.T, value string, all ...shell) {
+	t.Helper()
+	for _, s := range all {
+		for path, data := range s.m.Disk.Snapshot().Files() {
+			if bytes.Contains(data, []byte(value)) {
+				t.Errorf("%s at %s has the erased value", path, s.m.Name())
+			}
+		}
+	}
 }

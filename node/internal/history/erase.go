@@ -9,7 +9,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -38,18 +37,11 @@ func (k *Keeper) Erase(ctx context.Context, all []*system.Erasure, tag func(*sys
 
 func (k *Keeper) eraseFrom(ctx context.Context, l *undolog.Log, erasures []*system.Erasure, tag func(*system.Erasure) string) error {
 	id := idOf(l)
-	g := system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}
-	if isStrong(id) {
-		entry, _ := k.cfg.Strong().Entry(id.Name)
-		if current, _ := strongID(entry); current != id {
-			return nil // the log is about to be deleted
-		}
-		g.Mode, g.Number = client.ModeStrong, entry.Keyspace.Gen
-	}
+	g := k.generationOf(id)
 	byKey := make(map[string][]*system.Erasure)
 	var set uint64 // identifies the erasures
 	for _, e := range erasures {
-		if e.Generation == g {
+		if e.Reaches(g) {
 			byKey[string(e.Key)] = append(byKey[string(e.Key)], e)
 			set += xxhash.Sum64String(tag(e))
 		}
@@ -58,7 +50,10 @@ func (k *Keeper) eraseFrom(ctx context.Context, l *undolog.Log, erasures []*syst
 		return nil
 	}
 	err := l.EraseCells(ctx, strconv.FormatUint(set, 16), func(c *crdt.Cell) bool {
-		return slices.ContainsFunc(byKey[c.Key], func(e *system.Erasure) bool { return e.Covers(c) })
+		return slices.ContainsFunc(byKey[c.Key], func(e *system.Erasure) bool {
+			removedBefore := e.Removed || e.Generation != g // then even the last value is a past one
+			return removedBefore || e.Covers(c)
+		})
 	})
 	if err != nil {
 		return fmt.Errorf("rewrite the history of keyspace %s: %w", id.Name, err)

@@ -55,7 +55,7 @@ func (k *Keeper) review(r *replicas.Replica, rank int) {
 }
 
 // deleteUnused deletes the logs of eventual keyspaces that no replica uses. It spares the log of a
-// replica that is being rebuilt.
+// replica that is being rebuilt, or whose keyspace can be restored.
 func (k *Keeper) deleteUnused() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -64,7 +64,7 @@ func (k *Keeper) deleteUnused() {
 			continue
 		}
 		id := idOf(l)
-		if r := k.cfg.Replicas.Get(id.Name); !isStrong(id) && (r == nil || r.ID != id || !r.Gone()) {
+		if r := k.cfg.Replicas.Get(id.Name); !isStrong(id) && (r == nil || r.ID != id || !r.Gone()) && !k.isRestorable(l) {
 			l.Delete()
 		}
 	}

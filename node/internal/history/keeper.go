@@ -42,6 +42,7 @@ type Config struct {
 	Directory       *peers.Directory
 	Forwarder       *forward.Forwarder
 	CheckCapacity   func() error // fails while the disk or the memory is full
+	IsRemoved       func(system.Generation) bool
 	// Level returns the protocol level whose formats the node may store. It is called only
 	// once the member list is known.
 	Level  func() int

@@ -32,6 +32,7 @@ type cursor struct {
 	Key      string           // the first key
 	Skip     int              // how many items of that key the earlier pages have had
 	Done     bool             // the earlier pages have had all of that key
+	Removed  bool             // the list of changes continues in the log of the removed keyspace
 	Listed   bool             // an earlier page of an undo has listed that key as written
 }
 
@@ -95,6 +96,7 @@ func (p *page) full(next cursor) bool {
 
 func (p *page) continueAt(next cursor) {
 	next.Node, next.AtMs = p.Node, p.start.AtMs
+	next.Removed = next.Removed || p.start.Removed
 	p.Next = next.String()
 }
 

@@ -40,6 +40,9 @@ type reader struct {
 	log      *undolog.Log
 	query    undolog.Query
 	coverage undolog.Coverage // set by the methods that read the log
+
+	removed    *undolog.Log // see Keeper.findRemoved
+	removedGap string       // explains why an undo does not use removed
 }
 
 // read fills p. For an eventual keyspace, the error matches client.ErrNotFound if this node does not
@@ -56,6 +59,14 @@ func (k *Keeper) read(ctx context.Context, c *client.Call, p *page) (err error) 
 	}
 	if err != nil {
 		return err
+	}
+	k.findRemoved(&r)
+	readsState := c.Op == client.OpGetAt || c.Op == client.OpListAt
+	switch {
+	case r.removed != nil && (readsState || p.start.Removed && c.Op == client.OpChangesSince):
+		r.enterRemoved()
+	case p.start.Removed:
+		return errNoHistory(c.Keyspace, "the history from before its removal has just ended")
 	}
 	switch c.Op {
 	case client.OpChangesSince:
@@ -84,6 +95,9 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 		checkClock(&c, r.Now)
 	}
 	c.Whole = c.Whole && !followsRemoval(idOf(r.log))
+	if r.removed != nil && r.removed != r.log && len(c.Gaps) == 1 {
+		c.Gap = r.removedGap
+	}
 	if r.coverage, r.Late, r.Repaired = c, c.Late, c.Repaired; c.Gap == "" || c.Whole {
 		return
 	}
@@ -184,7 +198,7 @@ func (r *reader) contents(ctx context.Context) error {
 
 func (r *reader) changes(ctx context.Context) error {
 	var from *undolog.Cursor
-	if r.start.Node != "" {
+	if r.start.Position != (undolog.Position{}) {
 		from = &undolog.Cursor{Position: r.start.Position, Key: r.start.Key}
 	}
 	next, coverage, err := r.log.Changes(ctx, r.query, from, r.limit, r.source, func(c undolog.Change) bool {
@@ -196,6 +210,11 @@ func (r *reader) changes(ctx context.Context) error {
 	})
 	if r.setCoverage(coverage); next != nil {
 		r.continueAt(cursor{Position: next.Position, Key: next.Key})
+	} else if r.removed != nil && r.removed != r.log {
+		r.continueAt(cursor{Removed: true})
+	}
+	if r.log == r.removed && r.Gap == "" { // clients report the gap of the last page
+		r.Gap = r.removedGap
 	}
 	return err
 }

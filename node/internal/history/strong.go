@@ -55,7 +55,11 @@ func strongID(e host.Entry) (id holdings.ID, exists bool) {
 	if name == "" || e.Keyspace.Removed || e.Keyspace.Shared || name == host.System {
 		return id, false
 	}
-	return holdings.ID{Name: name, Gen: strongGenerations | (xxhash.Sum64String(e.Cluster)+e.Keyspace.Gen)%strongGenerations}, true
+	return holdings.ID{Name: name, Gen: strongGeneration(e.Cluster, e.Keyspace.Gen)}, true
+}
+
+func strongGeneration(cluster string, gen uint64) uint64 {
+	return strongGenerations | (xxhash.Sum64String(cluster)+gen)%strongGenerations
 }
 
 func isStrong(id holdings.ID) bool { return id.Gen >= strongGenerations }
@@ -92,7 +96,7 @@ func (k *Keeper) reviewStrongOnce(ctx context.Context) {
 	orphaned := make(map[*undolog.Log]time.Time)
 	for _, l := range k.store.Logs() {
 		id := idOf(l)
-		if !isStrong(id) || followed[l] {
+		if !isStrong(id) || followed[l] || k.isRestorable(l) {
 			continue
 		}
 		since := cmp.Or(k.orphaned[l], time.Now())

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"iter"
 	"slices"
 	"strings"
 
@@ -28,6 +29,7 @@ func (k *Keeper) DropEventual(id holdings.ID, ks *keyspace.Keyspace) (awaitDrop 
 		return ks.Drop()
 	}
 	replica := ks.Undo()
+	log := replica.Log()
 	contents, drop := replica.DropLater(k.cfg.Now())
 	cells, clock := replica.DroppedCells(k.cfg.Now())
 	seen := k.cfg.Registry.Seen(g)
@@ -49,9 +51,26 @@ func (k *Keeper) DropEventual(id holdings.ID, ks *keyspace.Keyspace) (awaitDrop 
 		if savesCells {
 			k.save(cellsFile, at, func(w io.Writer) error { return original.WriteCells(w, clock, cells.Next, omitted) })
 		}
+		if rm := k.cfg.Registry.Removal(g); log != nil && rm != nil && at.writes >= rm.Writes {
+			k.cfg.History.EndEventual(rm, log, k.droppedCells(replica))
+		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
 		defer cancel()
 		return drop(ctx)
+	}
+}
+
+// droppedCells yields copies of the cells of a closed replica.
+func (k *Keeper) droppedCells(replica keyspace.Undo) iter.Seq[*crdt.Cell] {
+	return func(yield func(*crdt.Cell) bool) {
+		scan, _ := replica.DroppedCells(k.cfg.Now())
+		for cells := scan.Next(); len(cells) > 0; cells = scan.Next() {
+			for _, c := range cells {
+				if !yield(new(*c)) {
+					return
+				}
+			}
+		}
 	}
 }
 
@@ -114,6 +133,6 @@ func compareSeniority(a int64, nameA string, b int64, nameB string) int {
 }
 
 func (k *Keeper) removedHere(g system.Generation) bool {
-	r := k.record(g)
+	r := k.cfg.Registry.Removal(g)
 	return r != nil && r.Node == k.cfg.Name
 }

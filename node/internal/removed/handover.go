@@ -127,7 +127,7 @@ func (k *Keeper) Take(ctx context.Context, c *client.Call) error {
 	if c.Past == nil || json.Unmarshal([]byte(c.Past.Cursor), &o) != nil {
 		return fmt.Errorf("%w: malformed offer of a removed keyspace", client.ErrBadRequest)
 	}
-	r := k.record(o.Generation)
+	r := k.cfg.Registry.Removal(o.Generation)
 	if r == nil {
 		return errNoRecord(o.Generation)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
+	"github.com/meshkv/meshkv/node/internal/history"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -39,6 +40,7 @@ type Config struct {
 	Registry  *system.Registry
 	Directory *peers.Directory
 	Forwarder *forward.Forwarder
+	History   *history.Keeper
 	// Current returns the generation of the keyspace of a mode that has the name.
 	Current func(name string, mode client.Mode) (generation uint64, exists bool)
 	// HasReplica reports whether this node has an open replica of an eventual keyspace.
@@ -92,6 +94,9 @@ func (k *Keeper) SaveStrong(id string, last func() (*machine.View, machine.Revis
 	if savesNX {
 		save(nxFile, writeNXKeys)
 	}
+	if rm := k.cfg.Registry.Removal(g); keeps && err == nil && rm != nil && uint64(committed) >= rm.Writes {
+		k.cfg.History.EndStrong(rm, v)
+	}
 }
 
 // destroyer returns the erasure that leaves nothing of g, or nil.
@@ -118,16 +123,6 @@ func (k *Keeper) save(f file, at position, write func(io.Writer) error) {
 		err = errors.Join(err, k.store.delete(f))
 		k.cfg.Logger.Warn("cannot keep a copy of a removed keyspace, so it cannot be restored from this node", "keyspace", f.Name, "file", cmp.Or(f.name, "copy"), "err", err)
 	}
-}
-
-// record returns the record of g's removal, or nil.
-func (k *Keeper) record(g system.Generation) *client.RemovedKeyspace {
-	for _, r := range k.cfg.Registry.Removals(g.Name) {
-		if system.GenerationOf(&r) == g {
-			return &r
-		}
-	}
-	return nil
 }
 
 // Sweep deletes the copies that are no longer needed. One goroutine must call it periodically.

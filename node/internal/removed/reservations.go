@@ -40,7 +40,7 @@ func (k *Keeper) reserveLast(g system.Generation, v *machine.View) {
 			end = latest
 		}
 	}
-	if r := k.record(g); r != nil {
+	if r := k.cfg.Registry.Removal(g); r != nil {
 		limit(r.At)
 	}
 	if e := k.destroyer(g); e != nil {

@@ -130,7 +130,7 @@ func (k *Keeper) Read(c *client.Call) ([]byte, error) {
 	if err != nil || offsetErr != nil || offset < 0 {
 		return nil, errPosition
 	}
-	if k.record(g) == nil {
+	if k.cfg.Registry.Removal(g) == nil {
 		return nil, errNoRecord(g)
 	}
 	contents, release, err := k.store.open(f)

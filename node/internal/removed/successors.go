@@ -19,6 +19,15 @@ func (k *Keeper) MarkDeliberate(name string, mode client.Mode) {
 	}
 }
 
+// MarkRestored executes client.OpRecordCopy for the restore of a removed keyspace under its own name.
+func (k *Keeper) MarkRestored(c *client.Call) error {
+	g, _, err := parseGeneration(c)
+	if err != nil {
+		return err
+	}
+	return k.cfg.History.MarkRestored(g)
+}
+
 // addSuccessors describes the keyspaces that now have the name.
 func (k *Keeper) addSuccessors(to *original.Inventory, name string) {
 	for _, mode := range [...]client.Mode{client.ModeEventual, client.ModeStrong} {

@@ -17,6 +17,7 @@
 //	_keyspaces/removal-seen/NAME/MODE/GENERATION  the version vector of the replica at the removing node
 //	_keyspaces/removal-successors/NAME/MODE/GENERATION  empty; this keyspace was created on purpose after a removal
 //	_keyspaces/removal-reserved/NAME/MODE/GENERATION/SOURCE  what lease sessions held, as a reservation.Table
+//	_keyspaces/removal-restored/HISTORY  the generation from which a keyspace was restored, in decimal
 //	_keyspaces/erasures/ID  an [Erasure], as JSON
 //
 // Removing a keyspace increments its generation, so its data and settings never carry over

@@ -19,6 +19,7 @@ const (
 	seenPrefix       = holdings.Catalog + "/removal-seen/"
 	deliberatePrefix = holdings.Catalog + "/removal-successors/"
 	reservedPrefix   = holdings.Catalog + "/removal-reserved/"
+	restoredPrefix   = holdings.Catalog + "/removal-restored/"
 )
 
 // maxSeenBytes limits the version vector of a removal.
@@ -74,6 +75,22 @@ func (r *Registry) MarkDeliberate(g Generation, now time.Time) error {
 func (r *Registry) IsDeliberate(g Generation) bool {
 	_, err := r.ks.Get(context.Background(), g.key(deliberatePrefix), nil)
 	return err == nil
+}
+
+// PutRestored records which removed generation a keyspace was restored from. The keyspace is identified
+// by the name of its history, so turning that off ends the link.
+func (r *Registry) PutRestored(history string, generation uint64, ttl time.Duration) error {
+	return r.putNote(restoredPrefix+history, strconv.AppendUint(nil, generation, 10), ttl)
+}
+
+// Restored returns what PutRestored has recorded.
+func (r *Registry) Restored(history string) (generation uint64, ok bool) {
+	e, err := r.ks.Get(context.Background(), restoredPrefix+history, nil)
+	if err != nil {
+		return 0, false
+	}
+	generation, err = strconv.ParseUint(string(e.Value), 10, 64)
+	return generation, err == nil
 }
 
 // PutReservations records what the lease sessions of the removed strong keyspace g held, as far as one

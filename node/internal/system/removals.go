@@ -54,6 +54,16 @@ func (r *Registry) DeleteRemoval(ctx context.Context, g Generation) error {
 	return err
 }
 
+// Removal returns the record of g's removal, or nil.
+func (r *Registry) Removal(g Generation) *client.RemovedKeyspace {
+	var rm client.RemovedKeyspace
+	e, err := r.ks.Get(context.Background(), g.key(removalsPrefix), nil)
+	if err != nil || json.Unmarshal(e.Value, &rm) != nil {
+		return nil
+	}
+	return &rm
+}
+
 // Removals returns the recorded removals of the named keyspace, or of all if name is empty, newest
 // first. It skips malformed records.
 func (r *Registry) Removals(name string) (all []client.RemovedKeyspace) {

@@ -1,0 +1,114 @@
+package history
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/system"
+)
+
+// The log of a removed keyspace ends with the removal of all its cells, and stays for as long as the
+// keyspace can be restored. After a restore, it answers the reads of times before the removal. The two logs
+// cannot be joined, because each generation of a keyspace numbers its writes anew.
+
+// EndEventual ends l, the log of a replica that has had all the writes that the removal rm has seen.
+func (k *Keeper) EndEventual(rm *client.RemovedKeyspace, l *undolog.Log, live iter.Seq[*crdt.Cell]) {
+	// A time before the removal must also be before the record, even if this node's clock is behind.
+	l.AppendRemoval(max(k.cfg.Now().UnixMilli(), rm.At.UnixMilli()), author.Author{Node: rm.Node}, live)
+}
+
+// EndStrong is like EndEventual, given the last state of a strong keyspace.
+func (k *Keeper) EndStrong(rm *client.RemovedKeyspace, last *machine.View) {
+	for _, l := range k.Logs(rm.Name) {
+		if k.generationOf(idOf(l)) != system.GenerationOf(rm) {
+			continue
+		}
+		if revision, err := l.LastRevision(); err != nil || revision != uint64(last.Status().Revision) {
+			continue
+		}
+		k.EndEventual(rm, l, func(yield func(*crdt.Cell) bool) {
+			for e := range last.All() {
+				if !yield(cellOf(e)) {
+					return
+				}
+			}
+		})
+	}
+}
+
+// generationOf is the inverse of StrongID, for any keyspace.
+func (k *Keeper) generationOf(id holdings.ID) system.Generation {
+	if !isStrong(id) {
+		return system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}
+	}
+	e, _ := k.cfg.Strong().Entry(id.Name)
+	return system.Generation{Name: id.Name, Mode: client.ModeStrong, Number: (id.Gen - strongGeneration(e.Cluster, 0)) % strongGenerations}
+}
+
+// isRestorable reports whether l is the log of a removed keyspace that may yet be read.
+func (k *Keeper) isRestorable(l *undolog.Log) bool {
+	g := k.generationOf(idOf(l))
+	if k.cfg.Registry.Removal(g) == nil || !k.cfg.IsRemoved(g) {
+		return false
+	}
+	reach, _ := l.RecentReach()
+	return !slices.ContainsFunc(k.cfg.Registry.Erasures(), func(e *system.Erasure) bool {
+		startedSince := e.Generation == g && !e.Removed && reach.Start.ToMs >= e.At.UnixMilli()
+		return len(e.Key) == 0 && e.Reaches(g) && !startedSince
+	})
+}
+
+// MarkRestored records that the keyspace which now has the name of g continues that removed keyspace.
+func (k *Keeper) MarkRestored(g system.Generation) error {
+	rm := k.cfg.Registry.Removal(g)
+	id, exists := k.StrongID(g.Name)
+	if g.Mode != client.ModeStrong {
+		life, ok := k.cfg.Replicas.Life(g.Name)
+		id, exists = holdings.ID{Name: g.Name, Gen: life.Generation}, ok
+	}
+	if rm == nil || !exists {
+		return fmt.Errorf("%w: keyspace %s is not the restore of a removed one", client.ErrNotFound, g.Name)
+	}
+	return k.cfg.Registry.PutRestored(k.logName(id), g.Number, rm.Until.Sub(k.cfg.Now()))
+}
+
+// findRemoved sets r.removed if r starts before a removal that its keyspace was restored from, and this
+// node has the history of that time.
+func (k *Keeper) findRemoved(r *reader) {
+	number, ok := k.cfg.Registry.Restored(r.log.Name())
+	if !ok {
+		return
+	}
+	g := k.generationOf(idOf(r.log))
+	g.Number = number
+	rm := k.cfg.Registry.Removal(g)
+	if rm == nil || r.start.AtMs >= rm.At.UnixMilli() {
+		return
+	}
+	for _, l := range k.Logs(g.Name) {
+		if k.generationOf(idOf(l)) == g && k.isRestorable(l) && l.EndsWithRemoval() {
+			r.removed = l
+			r.removedGap = fmt.Sprintf("the keyspace was removed at %s, and no undo reaches back beyond that; 'meshkv export %s --at TIME' reads an earlier state", display.Timestamp(rm.At), g.Name)
+		}
+	}
+}
+
+// enterRemoved makes r read the log of the removed keyspace.
+func (r *reader) enterRemoved() {
+	r.log, r.source, r.query.CatchingUp = r.removed, noCells{r.source}, false
+}
+
+// noCells is the source for a removed keyspace.
+type noCells struct{ source }
+
+func (noCells) Cells(string) []*crdt.Cell { return nil }
+
+func (noCells) AppendCells(cells []*crdt.Cell, _, _ string) ([]*crdt.Cell, string) { return cells, "" }
