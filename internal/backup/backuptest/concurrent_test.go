@@ -246,3 +246,25 @@ func TestRestoreOfCountersInPartition(t *testing.T) {
 		})
 	}
 }
+
+// Without the history, a restore cannot know the total that an absent writer continues, and says so.
+func TestRestoreWarnsOfCounterThatMayDouble(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		machines := cluster.Form(nodetest.Shape{Agents: 2})
+		a, b := machines[0], machines[1]
+		update(t, b, client.Change{Verb: client.VerbCounterAdd, Key: "n", N: 100})
+		nodetest.AwaitConverged(t, "ks", a, b)
+		file := save(t, a)
+		cluster.Net.Isolate(b.Name())
+		update(t, a, client.Change{Verb: client.VerbDelete, Key: "n"})
+		for _, period := range []string{"0", "1h"} { // the new history lacks the delete
+			if _, err := a.Node.API().Call(t.Context(), &client.Call{Op: client.OpSettings, Keyspace: "ks", Settings: &client.SettingsChange{History: &period}}); err != nil {
+				t.Fatal(err)
+			}
+			nodetest.Settle(time.Minute)
+		}
+		if _, messages, err := file.restore(a, backup.RestoreOptions{Wins: backup.WinsMissing}, noHook); err != nil || !strings.Contains(messages, "too high if a2") {
+			t.Errorf("got %v and the messages %q, want a warning", err, messages)
+		}
+	})
+}

@@ -24,8 +24,9 @@ type counters struct {
 	plain  repair.Store // takes the counters if no history is available
 	batch  repair.Batch
 
-	opened bool
-	next   *client.PastOptions // for the next batch; nil if no history is available
+	opened, warned bool
+	incomplete     bool                // the history may lack a delete
+	next           *client.PastOptions // for the next batch; nil if no history is available
 }
 
 func (s *counters) takes(w *repair.Write) bool {
@@ -59,7 +60,8 @@ func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []
 	} else if err != nil {
 		return nil, err
 	}
-	if page.Gap != "" {
+	s.incomplete = s.incomplete || page.Gap != ""
+	if s.incomplete && slices.ContainsFunc(batch, func(w *repair.Write) bool { return !w.Exists }) {
 		s.warn(ctx)
 	}
 	s.next.Cursor, request.Write.NoWait = page.Next, request.Write.NoWait || page.Undo.Unconfirmed
@@ -98,8 +100,12 @@ func (s *counters) call(ctx context.Context, op client.Operation, o *client.Past
 	return reply.Document[client.Past](m.Conn.Call(ctx, &client.Call{Op: op, Keyspace: m.Name(), Key: m.Prefix, Past: o, Author: author.Restore}))
 }
 
-// warn names the members that may count twice, because the counters are written without the history.
+// warn names the members that may count twice, because the history may not have their deleted totals.
 func (s *counters) warn(ctx context.Context) {
+	if s.warned {
+		return
+	}
+	s.warned = true
 	members, err := s.merger.Conn.Members(ctx)
 	if err != nil {
 		return // the write that follows reports the cause
@@ -111,7 +117,7 @@ func (s *counters) warn(ctx context.Context) {
 		}
 	}
 	if len(away) > 0 {
-		s.merger.Conn.Notef("warning: %s: no history is available, so a deleted counter will be too high if %s has added to it while unreachable; "+
-			"to correct that, repeat the command with the file winning once all nodes are back", s.merger.Name(), strings.Join(away, " or "))
+		s.merger.Conn.Notef("warning: %s: the history is unavailable or incomplete, so a deleted counter may end up too high if %s has added to it while unreachable; "+
+			"to correct that, repeat the command once all nodes are back; a restore then needs --wins backup", s.merger.Name(), strings.Join(away, " or "))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -160,9 +161,13 @@ func KindOf(v client.Verb) client.Type {
 
 // withoutExpired returns k without the changes that have expired by now.
 func (k KeyState) withoutExpired(now time.Time) KeyState {
+	expired := func(p KeyChange) bool { return !p.Expires.IsZero() && !p.Expires.After(now) }
+	if countValues(k.Changes) > 0 && !slices.ContainsFunc(k.Changes, expired) {
+		return k
+	}
 	var parts []KeyChange
 	for _, p := range k.Changes {
-		if p.Expires.IsZero() || p.Expires.After(now) {
+		if !expired(p) {
 			parts = append(parts, p)
 		} else if p.Verb == client.VerbExpire { // the whole key has expired
 			parts = nil

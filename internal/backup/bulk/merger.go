@@ -34,8 +34,9 @@ type Merger struct {
 	Applied int // changes written
 	Expired int // values of the source that had expired
 
-	skips *SkipList
-	queue *queue
+	skips     *SkipList
+	queue     *queue
+	compacted uint64 // a revision that a strong keyspace is known to have discarded
 }
 
 // Counts are the numbers of keys that a [Merger] has put, deleted or left

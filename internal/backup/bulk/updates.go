@@ -112,7 +112,7 @@ func fitting(changes []client.Change) int {
 // isUnfinished reports whether have is what an interrupted repair leaves of the large key want: the
 // result of its first few updates.
 func isUnfinished(have, want *KeyState, now time.Time) bool {
-	if have.Kind != want.Kind || len(have.Changes) >= len(want.Changes) {
+	if len(have.Changes) == 0 || have.Kind != want.Kind || len(have.Changes) >= len(want.Changes) {
 		return false
 	}
 	changes := new(Target).Plan(new(KeyState), want, now).Changes

@@ -178,7 +178,11 @@ func (r *repairBed) fill() {
 	r.do("import ks " + writeFile(r.t, filler.String()))
 	for _, k := range r.kinds {
 		k.write(r, k.name+deleted+k.suffix, 1)
-		k.write(r, k.name+changed+k.suffix, 1)
+		first := k
+		if k.bound { // a file has the key only if it was not bound then
+			first = r.kinds[0]
+		}
+		first.write(r, k.name+changed+k.suffix, 1)
 	}
 }
 
@@ -257,11 +261,11 @@ func (r *repairBed) checkResult(repair repairKind, saved, broken, got map[string
 			listed = listed || mistake == created && strings.HasSuffix(repair.line, "--prune") && strings.HasPrefix(key, managed.FilesPrefix) // reserved names are out of its scope
 			var ok bool
 			switch {
-			case !strings.Contains(repair.reverts, mistake), k.bound:
+			case !strings.Contains(repair.reverts, mistake), k.bound && mistake != changed:
 				ok = left
 			case k.owned && mistake != deleted:
 				ok = left && listed
-			case k.mayBeLeft:
+			case k.mayBeLeft, k.bound:
 				ok = restored || left && listed
 			default:
 				ok = restored
@@ -362,7 +366,6 @@ func checkRestoreOfRemoved(r *repairBed, interrupted bool) {
 	for _, k := range r.kinds {
 		if k.bound {
 			delete(want, k.name+deleted+k.suffix)
-			delete(want, k.name+changed+k.suffix)
 		}
 	}
 	r.do("keyspace rm ks --yes")

@@ -87,7 +87,7 @@ func (u *undoer) deletedTotals(ctx context.Context, rest []undo.Counter) (map[st
 		defer cancel()
 	}
 	totals := make(map[string][]*crdt.Cell)
-	next, _, err := u.log.Keys(scan, u.query, u.start.Key, true, u.source, func(t *undolog.Timeline) (bool, error) {
+	next, coverage, err := u.log.Keys(scan, u.query, u.start.Key, true, u.source, func(t *undolog.Timeline) (bool, error) {
 		for len(rest) > 0 && string(rest[0].Key) < t.Key {
 			rest = rest[1:]
 		}
@@ -99,6 +99,7 @@ func (u *undoer) deletedTotals(ctx context.Context, rest []undo.Counter) (map[st
 		}
 		return len(rest) > 0, nil
 	})
+	u.setCoverage(coverage)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		u.Gap, next, err = "at node "+u.Node+", reading the history has taken too long", "", nil
 	}
