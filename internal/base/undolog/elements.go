@@ -99,7 +99,8 @@ func (s *splitter) add(step Step) {
 			s.byDot.add(Cursor{step.Position, dotKey(c.Dot, suffixRemoved)}, func(e *encoder) { e.string(c.Path) })
 		}
 	}
-	r.removed, r.added = nil, make([]cellID, 1)
+	var added [1]cellID
+	r.removed, r.added = nil, added[:]
 	for _, dot := range step.Added {
 		r.added[0].dot = dot
 		if c := s.timeline.liveElement(dot); c != nil {
@@ -137,7 +138,7 @@ func (e *Elements) each(consume bool) iter.Seq[*Timeline] {
 	return func(yield func(*Timeline) bool) {
 		s, live := &e.scan.sorter, e.live
 		s.merge()
-		var t Timeline
+		t := e.scan.timeline("", nil, e.gaps)
 		for more := true; more && s.err == nil; {
 			c, changed := s.peek()
 			switch {
@@ -150,7 +151,7 @@ func (e *Elements) each(consume bool) iter.Seq[*Timeline] {
 			for n < len(live) && live[n].Path == c.Key {
 				n++
 			}
-			t = e.scan.timeline(c.Key, live[:n:n], e.gaps)
+			t.reuse(c.Key, live[:n:n])
 			more, live = yield(&t), live[n:]
 			s.skipKey(c.Key)
 			if consume {
@@ -158,6 +159,17 @@ func (e *Elements) each(consume bool) iter.Seq[*Timeline] {
 				e.live = live
 			}
 		}
+	}
+}
+
+// reuse makes t the timeline of another element, and keeps its memory.
+func (t *Timeline) reuse(path string, live []*crdt.Cell) {
+	cells, ahead := t.state(), t.ahead[:0]
+	*t = t.scan.timeline(path, live, t.allGaps)
+	t.cells, t.ahead = cells, ahead
+	clear(cells)
+	for _, c := range live {
+		cells[c.Dot] = c
 	}
 }
 

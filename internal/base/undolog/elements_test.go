@@ -128,3 +128,53 @@ func TestChangesOfSetThatHasGrown(t *testing.T) {
 		t.Errorf("%d changes are missing: %v", sizeAfter, err)
 	}
 }
+
+// oneKey is a Live with the cells of a single key.
+type oneKey []*crdt.Cell
+
+func (k oneKey) Cells(string) []*crdt.Cell { return k }
+
+func (k oneKey) AppendCells(cells []*crdt.Cell, _, _ string) ([]*crdt.Cell, string) {
+	return append(cells, k...), ""
+}
+
+// BenchmarkSplit reads a set that was deleted and then written again. The time per element should
+// hardly depend on the size.
+func BenchmarkSplit(b *testing.B) {
+	for _, size := range []int{100_000, 1_000_000} {
+		b.Run(fmt.Sprint(size), func(b *testing.B) {
+			n := newTestNode(b, 1)
+			q := Query{AtMs: n.now, Prefix: "k0"}
+			var cells oneKey
+			for i := range 2 * size {
+				cells = append(cells, crdt.Cell{Key: "k0", Kind: crdt.KindSet, Path: fmt.Sprint("member-", i%size), Dot: crdt.Dot{Inc: 1, Seq: uint64(i + 1)}}.Pack())
+			}
+			for part := range slices.Chunk(cells[:size], 1000) {
+				n.log.Append(&crdt.Changes{Removed: part}, Source{NowMs: n.now + 1})
+				n.log.Flush()
+			}
+			live := slices.Clone(cells[size:])
+			for part := range slices.Chunk(live, 1000) {
+				n.log.Append(&crdt.Changes{Added: part}, Source{NowMs: n.now + 2})
+				n.log.Flush()
+			}
+			for b.Loop() {
+				_, _, err := n.log.Keys(b.Context(), q, "k0", true, live, func(t *Timeline) (bool, error) {
+					elements, err := t.Split(b.Context(), func(Step) {})
+					if err != nil {
+						return false, err
+					}
+					defer elements.Close()
+					for element := range elements.All() {
+						element.Rewind()
+					}
+					return true, elements.Err()
+				})
+				if err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*size), "ns/element")
+		})
+	}
+}

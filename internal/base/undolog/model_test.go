@@ -18,7 +18,7 @@ const testKeys = 5
 
 // A testNode is a replica with a log, and a model of that log: a copy of every state.
 type testNode struct {
-	t          *testing.T
+	t          testing.TB
 	dir        string
 	now        int64 // the node's clock
 	free, size int64 // of the disk
@@ -36,7 +36,7 @@ type modelState struct {
 	cells []*crdt.Cell
 }
 
-func newTestNode(t *testing.T, inc crdt.Inc) *testNode {
+func newTestNode(t testing.TB, inc crdt.Inc) *testNode {
 	n := &testNode{t: t, dir: t.TempDir(), now: 1e6, free: 1 << 40, size: 1 << 40}
 	n.replica = crdt.NewReplica(crdt.State{Inc: inc, Cells: crdt.NewMapCells(), Clock: crdt.NewClock()})
 	n.states = []modelState{{at: n.now}}

@@ -49,6 +49,8 @@ type sorter struct {
 	order func(a, b Cursor) int
 	err   error // the first error; the sorter then yields no more items
 
+	encoder encoder // used by add, which would otherwise allocate one for each item
+
 	items []item // the unsorted items
 	data  []byte // their data
 	runs  []*run
@@ -76,6 +78,7 @@ type run struct {
 	offset   int64  // of the head
 	head     Cursor // the first item, whose data reader returns next
 	dataSize int
+	keyBuf   []byte
 }
 
 func (s *sorter) fail(err error) {
@@ -86,10 +89,10 @@ func (s *sorter) fail(err error) {
 
 // add adds an item whose data encode writes.
 func (s *sorter) add(c Cursor, encode func(*encoder)) {
-	e := encoder{b: s.data}
-	e.last.key = c.Key
-	encode(&e)
-	s.items, s.data = append(s.items, item{c, len(s.data), len(e.b)}), e.b
+	e := &s.encoder
+	*e = encoder{b: s.data, last: previous{key: c.Key}}
+	encode(e)
+	s.items, s.data, e.b = append(s.items, item{c, len(s.data), len(e.b)}), e.b, nil
 	if len(s.data)+len(s.items)*(cellOverhead/2+len(c.Key)) >= runBytes {
 		s.endRun()
 	}
@@ -169,12 +172,15 @@ func (s *sorter) readHead(r *run) bool {
 		return false
 	}
 	r.head.Position = Position{binary.BigEndian.Uint64(header), int(binary.BigEndian.Uint32(header[8:]))}
-	key := make([]byte, binary.BigEndian.Uint32(header[12:]))
+	keySize := int(binary.BigEndian.Uint32(header[12:]))
 	r.dataSize = int(binary.BigEndian.Uint32(header[16:]))
 	r.reader.Discard(itemHeader)
-	_, err = io.ReadFull(r.reader, key)
+	r.keyBuf = slices.Grow(r.keyBuf[:0], keySize)[:keySize]
+	_, err = io.ReadFull(r.reader, r.keyBuf)
 	s.fail(err)
-	r.head.Key = string(key)
+	if r.head.Key != string(r.keyBuf) {
+		r.head.Key = string(r.keyBuf)
+	}
 	return err == nil
 }
 

@@ -114,9 +114,15 @@ func (c *combiner) takeEdit() Edit {
 	c.plan.Edit, c.paths, c.bytes = Edit{}, nil, 0
 	c.edits++
 	for _, v := range []*Value{&c.plan.Have, &c.plan.Want} {
-		v.Parts = slices.Clone(v.Parts[:min(len(v.Parts), sampleParts)])
+		v.Parts = slices.Delete(v.Parts, min(len(v.Parts), sampleParts), len(v.Parts))
 	}
 	return e
+}
+
+// dropEdit is like takeEdit, but reuses the memory of the edit.
+func (c *combiner) dropEdit() {
+	e := c.takeEdit()
+	c.plan.Edit, c.paths = Edit{Remove: e.Remove[:0], Add: e.Add[:0], expect: e.expect[:0]}, e.scope.paths[:0]
 }
 
 func (c *combiner) edit() Edit {

@@ -106,6 +106,9 @@ func copyOf(c *crdt.Cell) crdt.Cell {
 
 // withoutKeyTTL returns cells, but copies of those that carry the deadline of their key.
 func withoutKeyTTL(cells []*crdt.Cell) []*crdt.Cell {
+	if !slices.ContainsFunc(cells, setsDeadline) {
+		return cells
+	}
 	bare := slices.Clone(cells)
 	for i, c := range bare {
 		if c.Flags&crdt.FlagKeyTTL != 0 {

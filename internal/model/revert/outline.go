@@ -25,6 +25,7 @@ type Outline struct {
 	mixed    bool    // the key has had a value that is not a set or map
 
 	replacement *replacement // set by Plan, unless the elements are independent
+	element     unit         // used by planElement, which would otherwise allocate one for each element
 	writer      *combiner    // has the state of NextEdit
 }
 
@@ -127,7 +128,7 @@ func (o *Outline) Plan(elements iter.Seq[Element], maxBytes int) Summary {
 	for e := range elements {
 		c.add(o.planElement(e))
 		if c.full() {
-			c.takeEdit()
+			c.dropEdit()
 		}
 	}
 	s := Summary{Plan: c.finish(), Partial: c.edits > 0}
@@ -155,7 +156,8 @@ func (o *Outline) planElement(e Element) part {
 		return o.replacement.planElement(e)
 	}
 	p := part{path: e.Path, live: withoutKeyTTL(e.Live)}
-	u := newUnit(p.live, true)
+	u := &o.element
+	*u = newUnit(p.live, true)
 	for step := range e.Steps {
 		step.Removed = withoutKeyTTL(step.Removed)
 		u.back(u.state.resolve(step))

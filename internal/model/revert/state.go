@@ -13,13 +13,14 @@ import (
 type state struct {
 	heads    []*crdt.Cell
 	elements map[crdt.Dot]*crdt.Cell // also log entries and erased cells
+	single   bool                    // the state is that of one element, and so has only heads
 	outlined bool                    // the state omits the elements of sets and maps
 }
 
 func (s *state) add(c *crdt.Cell) {
 	switch {
 	case s.outlined && isElement(c), s.find(c.Dot) != nil:
-	case !isElement(c) && c.Kind != crdt.KindLog && c.Kind != 0:
+	case s.single, !isElement(c) && c.Kind != crdt.KindLog && c.Kind != 0:
 		s.heads = append(s.heads, c)
 	case s.elements == nil:
 		s.elements = map[crdt.Dot]*crdt.Cell{c.Dot: c}
@@ -40,6 +41,9 @@ func hasDot(dot crdt.Dot) func(*crdt.Cell) bool {
 }
 
 func (s *state) cells() []*crdt.Cell {
+	if len(s.elements) == 0 {
+		return slices.Clone(s.heads)
+	}
 	return slices.AppendSeq(slices.Clone(s.heads), maps.Values(s.elements))
 }
 
@@ -104,6 +108,9 @@ func (ch change) isEphemeral() bool {
 // deadline.
 func (ch change) renewal() (deadline int64, ok bool) {
 	values := func(cells []*crdt.Cell) []*crdt.Cell {
+		if !slices.ContainsFunc(cells, isExpiry) {
+			return cells
+		}
 		return slices.DeleteFunc(slices.Clone(cells), isExpiry)
 	}
 	for _, c := range ch.added {

@@ -37,7 +37,7 @@ type unit struct {
 const maxRestoredElements = 64
 
 func newUnit(live []*crdt.Cell, element bool) unit {
-	u := unit{element: element, live: live}
+	u := unit{element: element, live: live, state: state{single: element}}
 	for _, c := range live {
 		u.state.add(c)
 	}

@@ -27,6 +27,9 @@ type Value struct {
 // valueOf returns the value that cells have at a time. If element is true, they are the cells of
 // one element.
 func valueOf(cells []*crdt.Cell, atMs int64, element bool) (v Value) {
+	if len(cells) == 0 {
+		return v
+	}
 	res := crdt.ResolveCells(cells)
 	shows := func(c *crdt.Cell) bool { return res.Visible(c, atMs, crdt.OwnerAlive) == crdt.Shown }
 	visible := slices.DeleteFunc(slices.Clone(cells), func(c *crdt.Cell) bool { return !shows(c) })
