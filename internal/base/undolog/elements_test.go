@@ -112,6 +112,7 @@ func TestChangesOfSetThatHasGrown(t *testing.T) {
 		cells = append(cells, &crdt.Cell{Key: "k0", Kind: crdt.KindSet, Path: fmt.Sprint(i), Dot: crdt.Dot{Inc: 1, Seq: uint64(i + 1)}, HLC: crdt.HLCAt(n.now)})
 		n.log.Append(&crdt.Changes{Added: cells[i:]}, Source{NowMs: n.now})
 	}
+	slices.Reverse(cells) // the oldest cells return first on the way back
 	n.log.Append(&crdt.Changes{Removed: cells}, Source{NowMs: n.now + 1})
 	sizeAfter := size
 	_, _, err := n.log.Changes(t.Context(), q, nil, 2*size, n, func(c Change) bool {
