@@ -166,7 +166,10 @@ func (l *Log) Append(ch *crdt.Changes, from Source) {
 		if part.author.Node == "" {
 			part.author.Node = l.nodeOf(run.Inc)
 		}
-		if run.FirstAdded == run.EndAdded && run.Inc != from.Self {
+		switch { // r has the delay of the oldest of all its changes
+		case run.Inc == from.Self:
+			part.delay = 0
+		case run.FirstAdded == run.EndAdded:
 			part.delay = part.at - run.Newest.WallMs()
 		}
 		removed, added = run.EndRemoved, run.EndAdded

@@ -259,3 +259,29 @@ func TestClockSetBack(t *testing.T) {
 		t.Errorf("got %q, %+v", got, c)
 	}
 }
+
+// Each of the changes that are recorded together has its own time.
+func TestMadeBefore(t *testing.T) {
+	n, peer := newTestNode(t, 1), newTestNode(t, 2)
+	for _, key := range []string{"k0", "k1"} {
+		peer.replica.Apply(n.put(key, "old")[0])
+	}
+	ops := slices.Concat(peer.put("k2", "late"), peer.replica.Delete("k1", crdt.HLCAt(peer.now)))
+	since := n.now + 10_000
+	n.now, peer.now = since+10_000, since+5000
+	n.replica.Apply(ops[0])
+	n.replica.Delete("k0", crdt.HLCAt(n.now))
+	n.replica.Apply(ops[1])
+	n.replica.Apply(peer.put("k3", "delayed, but made in the period")[0])
+	n.record(false)
+	var late []string
+	_, _, err := n.log.Keys(t.Context(), Query{AtMs: since}, "", true, n, func(t *Timeline) (bool, error) {
+		if s, _ := t.Back(); s.MadeBefore(since) {
+			late = append(late, t.Key)
+		}
+		return true, nil
+	})
+	if got := strings.Join(late, " "); got != "k1 k2" || err != nil {
+		t.Errorf("got the late keys %q, %v", got, err)
+	}
+}
