@@ -1,10 +1,17 @@
 package commands
 
-import "testing"
+import (
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
 
 func TestEraseCommand(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		addr := "--addr=" + bed.startServer("host-1").http
+		server := bed.startServer("host-1")
+		server.sys.machine.Disk.SetDelay(time.Millisecond) // otherwise an erasure may finish before its first report
+		addr := "--addr=" + server.http
 		bed.must("keyspace", "create", "vault", "--mode", "strong", "--timeout", "60s", addr)
 		for _, key := range []string{"config/password", "vault/password"} {
 			bed.must("put", key, "hunter2", addr)
@@ -15,6 +22,7 @@ func TestEraseCommand(t *testing.T) {
 				bed.meshkv("erase", wrong, addr).expect(t, codeOK, "WARNING", "one exact key")
 			}
 			bed.meshkv("erase", key, "--wait", "0", addr).expect(t, codeUnavailable, "pending", "The past values of", "meshkv erase "+key+" --status")
+			nodetest.Settle(time.Second)
 			bed.meshkv("erase", key, "--status", addr).expect(t, codeOK, "erased at 1 of 1 node", "Out of reach: backups")
 		}
 		bed.meshkv("erase", "vault/password", "--status", addr).expect(t, codeOK, "Keyspace vault is compacted")
