@@ -180,6 +180,9 @@ func (r *remains) lacks(keyspace string, d crdt.Dot) bool {
 
 // adopt adds the orphans if they complete the totals, or if keepDoubtful is set.
 func (ks *keyspaceRemains) adopt(orphans map[crdt.Dot]orphan, keepDoubtful bool) {
+	if ks.isCompletedBy(nil) { // the damage has lost no cell, so every orphan is a deleted one
+		return
+	}
 	confirmed := ks.isCompletedBy(orphans)
 	if !confirmed {
 		ks.dropOverwritten(orphans)

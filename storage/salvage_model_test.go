@@ -322,3 +322,44 @@ func TestSalvageOfMisdirectedElement(t *testing.T) {
 		t.Errorf("got %d missing values, and the loss %q", missing, loss.Summary())
 	}
 }
+
+// Damage that loses no cell must not bring back the deleted cells of free pages.
+func TestSalvageOfSurplusElement(t *testing.T) {
+	const written, live, countAt = 300, 200, 10
+	dir := fastDir(t)
+	s := mustOpen(t, dir, &storage.Options{CheckpointIdle: -1})
+	mustLoad(t, s)
+	put := storage.KeyspaceBatch{Name: "ks", Clock: []storage.ClockEntry{{Inc: 1, Entry: crdt.Entry{Prefix: written}}}}
+	drop := storage.KeyspaceBatch{Name: "ks"}
+	for i := range uint64(written) {
+		c := storagetest.Cell(1, i+1, fmt.Sprint("key", i), strings.Repeat("v", 100))
+		put.Put = append(put.Put, c)
+		if i >= live {
+			drop.Drop = append(drop.Drop, c.Dot)
+		}
+	}
+	for _, kb := range []storage.KeyspaceBatch{put, drop} {
+		if err := s.Commit(t.Context(), storage.Batch{Keyspaces: []storage.KeyspaceBatch{kb}}); err != nil {
+			t.Fatal(err)
+		}
+		storage.Checkpoint(t, s)
+	}
+	mustClose(t, s)
+
+	levels, size := storage.TreePages(t, dir, "cells")
+	leaves := levels[len(levels)-1]
+	b := readFile(t, filepath.Join(dir, "meshkv.db"))
+	count := b[int(leaves[len(leaves)-1])*size+countAt:]
+	binary.NativeEndian.PutUint16(count, binary.NativeEndian.Uint16(count)+1)
+	writeFile(t, filepath.Join(dir, "meshkv.db"), b)
+
+	kept := 0
+	guess := func(map[string][]*crdt.Cell) []string { return nil }
+	_, err := storage.Scavenge(t.Context(), dir, guess, func(st *storage.State, _ damage.Loss) error {
+		kept = len(st.Keyspaces["ks"].Cells)
+		return nil
+	})
+	if err != nil || kept != live {
+		t.Errorf("got %d values and %v, want %d", kept, err, live)
+	}
+}

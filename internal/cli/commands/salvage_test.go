@@ -109,6 +109,20 @@ func TestSalvageOfDatabaseFile(t *testing.T) {
 	}
 }
 
+func TestLoneNodeStartsWithoutMetaPages(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := damagedAgent(t, bed, func(file []byte) []byte {
+			clear(file[:2*os.Getpagesize()])
+			return file
+		})
+		a.start()
+		if got := strings.Count(bed.must("ls", "app", "-o", "raw", "--addr", a.http), "\n"); got != 1000 {
+			t.Errorf("got %d keys, want 1000", got)
+		}
+		bed.meshkv("get", "app/k999", "--addr", a.http).expect(t, codeOK, strings.Repeat("v", 100))
+	})
+}
+
 func TestSalvageNamesStrongKeyspaces(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		a := bed.startServer("host-1")
