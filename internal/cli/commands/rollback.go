@@ -3,7 +3,6 @@ package commands
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -71,10 +70,9 @@ func (a *app) rollbackTo(ctx context.Context, o transfer.UndoOptions, yes bool) 
 		return err
 	}
 	o.Request.Rollback = true
-	began := time.Now()
 	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() {
-		defer promiseUndo(ctx, a.stderr, a.dialer(), &plan, began, "to undo the rollback, repeat it with --to "+plan.Moment(plan.UndoTo))
+		defer promiseUndo(ctx, a.stderr, a.dialer(), &plan, "to undo the rollback, repeat it with --to "+plan.Moment(plan.UndoTo))
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():

@@ -77,10 +77,9 @@ func (a *app) undoCommand() *cobra.Command {
 }
 
 func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error {
-	began := time.Now()
 	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() && plan.Client != "" {
-		promiseUndo(ctx, a.stderr, a.dialer(), &plan, began, fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
+		promiseUndo(ctx, a.stderr, a.dialer(), &plan, fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
 			o.Address(), display.ShellQuote(plan.Moment(plan.UndoTo)), display.ShellQuote(plan.Client)))
 	}
 	switch {
@@ -97,7 +96,9 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 // revert runs an undo or a rollback. It prints the plan, asks for confirmation, and prints the result.
 func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (transfer.Plan, error) {
 	var planned transfer.Plan
+	var confirmed time.Time
 	done, err := a.transferClient().Undo(ctx, o, func(p transfer.Plan) error {
+		defer func() { confirmed = time.Now() }()
 		planned = p
 		a.notePlan(p)
 		if err := a.printDifferences(p.Differences, p.DryRun); err != nil {
@@ -110,6 +111,7 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 		fmt.Fprintf(a.stderr, "This puts %s and deletes %s.\nType the keyspace's name to confirm: ", display.Keys(p.Put), display.Keys(p.Deleted))
 		return confirm(ctx, a.stdin, o.Keyspace)
 	})
+	done.Began = confirmed
 	if err != nil {
 		return done, err
 	}

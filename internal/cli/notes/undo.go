@@ -11,8 +11,8 @@ import (
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
-// Undoable is the note for a command that has changed keys under a prefix since began. It is the given
-// promise of an undo only if the keyspace's history has recorded that period, which it does not on a
+// Undoable is the note for a command that has changed keys under a prefix since began. It qualifies the
+// given promise of an undo unless the keyspace's history has recorded that period, which it does not on a
 // nearly full disk, for example.
 func Undoable(ctx context.Context, c client.Caller, keyspace, prefix string, began time.Time, promise string) string {
 	ctx, cancel := limit(ctx)
@@ -26,7 +26,7 @@ func Undoable(ctx context.Context, c client.Caller, keyspace, prefix string, beg
 	start := past.Now.Add(-time.Since(began)).Truncate(time.Millisecond) // began, by the clock of the history
 	for _, gap := range past.Gaps {
 		if gap.To.After(start) || gap.To.Equal(start) && !gap.From.IsZero() {
-			return "this may not be undoable, because the history lacks the changes " + display.Gap(gap)
+			return "this may not be undoable, because the history lacks the changes " + display.Gap(gap) + "; for what it has recorded, " + promise
 		}
 	}
 	recorded := slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return !c.Time.Before(start) })

@@ -24,6 +24,8 @@ type Plan struct {
 	// UndoTo is the time to roll back to in order to undo the writes. It is zero if nothing was
 	// written. The history records the writes under the name Client.
 	UndoTo time.Time `json:"undo_to,omitzero"`
+	// Began is when the plan was confirmed and the writes began, by the local clock.
+	Began  time.Time `json:"-"`
 	Client string    `json:"client,omitempty"`
 
 	Gaps        []client.PastGap `json:"gaps,omitempty"`
