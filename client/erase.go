@@ -31,10 +31,10 @@ type Erasure struct {
 // An ErasureCopy is a key or a keyspace that may have values which an [Erasure] has erased elsewhere.
 // It needs an erasure of its own.
 type ErasureCopy struct {
-	Keyspace string
+	Keyspace string // empty if the caller may neither read nor administer it
 	Key      string // empty for all keys
 	Reason   CopyReason
-	// Current is true if an erased value may be a current value there, which must be deleted first.
+	// Current is true if the current value there dates from the copying, so it must be deleted first.
 	// Frozen is true if that deletion requires [UpdateOptions.Override].
 	Current, Frozen bool
 }

@@ -214,7 +214,8 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		}
 	}
 	if o.As != "" && !o.DryRun {
-		recordCopy(ctx, c, o.Keyspaces[0], o.As)
+		finish := recordCopy(ctx, c, o.Keyspaces[0], o.As)
+		defer finish()
 	}
 	ordered := slices.Clone(all)
 	consulroute.Order(ordered, func(k *keyspaceRestore) *describe.Description { return k.source.Description })

@@ -179,6 +179,9 @@ func (g *guard) decide(ctx context.Context, s *permissions, c *client.Call) erro
 			return s.errMissingScope(c, right, keyspace, keysOf(&scope))
 		}
 	}
+	if c.Op == client.OpRecordCopy && !strings.Contains(c.Key, "/") && !s.maySee(c.Key, "") { // with a slash, the origin has the name c.Keyspace
+		return s.errMissing(trust.Read, c.Key)
+	}
 	if isAdminCall(c) && !anyNodeMayForward(c) && !g.next.isServer() {
 		return g.next.errNotServer(ctx)
 	}

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"slices"
+
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -37,17 +39,26 @@ func (s *permissions) hideSessionKeys(c *client.Call, r *client.Reply) {
 	}
 }
 
-// hideCopies hides whether the copies of an erased key have a value, in the keyspaces that the client may
-// neither read nor administer.
+// maySee reports whether the client may administer a keyspace, or read the key. An empty key stands for all.
+func (s *permissions) maySee(keyspace, key string) bool {
+	return s.grants.Allow(trust.Admin, keyspace, trust.Whole) || s.grants.Allow(trust.Read, keyspace, trust.Whole) ||
+		key != "" && s.grants.AllowKey(trust.Read, keyspace, key)
+}
+
+// hideCopies reduces the copies that the client may not see to their reasons.
 func (s *permissions) hideCopies(e client.Erasure) client.Erasure {
 	if s.all || s.peer != 0 {
 		return e
 	}
-	for i := range e.Copies {
-		c := &e.Copies[i]
-		if c.Key != "" && !s.grants.AllowKey(trust.Read, c.Keyspace, c.Key) && !s.grants.Allow(trust.Admin, c.Keyspace, trust.Whole) {
-			c.Current, c.Frozen = false, false
+	var visible []client.ErasureCopy
+	for _, c := range e.Copies {
+		if !s.maySee(c.Keyspace, c.Key) {
+			c = client.ErasureCopy{Reason: c.Reason}
+		}
+		if !slices.Contains(visible, c) {
+			visible = append(visible, c)
 		}
 	}
+	e.Copies = visible
 	return e
 }

@@ -43,15 +43,16 @@ func TestRulesOfOperations(t *testing.T) {
 	}
 	forAnyClient := []client.Operation{client.OpKeyspaces, client.OpMembers, client.OpStatus, client.OpHealth,
 		client.OpQueryServices, client.OpChangeServices} // the service catalog checks these two itself; see TestPermissionsOfRoutes
+	secondKeyspace := map[client.Operation]string{client.OpMoveConsulPrefix: "k/app/", client.OpRecordCopy: "k"} // their keys name one
 	named := 0
 	for i := range 256 {
 		op := client.Operation(i)
 		c := &client.Call{Op: op, Keyspace: "k", Key: "key", Steps: []client.Change{{Key: "key"}}, Strong: &client.StrongCall{Kind: client.CallLockInfo, Name: "l"}}
-		if op == client.OpMoveConsulPrefix { // its key names a second keyspace
+		if own, ok := secondKeyspace[op]; ok {
 			if err := owner.check(t.Context(), c); !errors.Is(err, client.ErrDenied) {
 				t.Errorf("%v, with permissions on one of its two keyspaces: got %v", op, err)
 			}
-			c.Key = "k/app/"
+			c.Key = own
 		}
 		if op == client.OpMembers { // a key makes it the blocking query of a Membership
 			if err := owner.check(t.Context(), c); !errors.Is(err, client.ErrDenied) {

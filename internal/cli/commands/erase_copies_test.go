@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -55,6 +56,17 @@ func filesWithSecret(t *testing.T, m *nodetest.Machine) (paths []string) {
 	return paths
 }
 
+// runScript runs commands that are separated by semicolons. SECRET stands for erasedSecret.
+func runScript(bed *testbed, m *nodetest.Machine, script string) {
+	bed.t.Helper()
+	for step := range strings.SplitSeq(strings.ReplaceAll(script, "SECRET", erasedSecret), ";") {
+		if args := strings.Fields(step); len(args) > 0 {
+			bed.mustOn(m, args...)
+			nodetest.Settle(time.Second)
+		}
+	}
+}
+
 func TestErasureNamesCopies(t *testing.T) {
 	const (
 		secret = "keyspace create consul --mode strong; put consul/app/k SECRET; put consul/app/other kept; "
@@ -84,16 +96,23 @@ func TestErasureNamesCopies(t *testing.T) {
 			"keyspace create ks --mode strong; put ks/other kept", "keyspace set ks --history 0", "erase ks --removed", "ks/other"},
 		{"restored under another name", twice + "keyspace restore ks --as old", "erase ks/k", "del old/k; erase old/k", "ks/other"},
 		{"restored, by the new name", twice + "keyspace restore ks --as old; del old/k", "erase old/k", "erase ks/k", "ks/other"},
+		{"restored, strong", "keyspace create ks --mode strong; " + twice + "keyspace restore ks --as old", "erase ks/k", "del old/k; erase old/k", "ks/other"},
+		{"restored and rotated, strong", "keyspace create ks --mode strong; " + twice + "keyspace restore ks --as old; put old/k kept", "erase ks/k", "erase old/k", "old/k"},
+		{"restored and rotated", twice + "keyspace restore ks --as old; put old/k kept", "erase ks/k", "erase old/k", "old/k"},
+		{"restored and rotated, history off", twice + "keyspace restore ks --as old; put old/k kept; erase ks --removed",
+			"keyspace set ks --history 0", "keyspace set old --history 0", "old/k"},
+		{"restored, and the old one erased", twice + "keyspace restore ks --as old; erase ks --removed", "erase ks/k", "del old/k; erase old/k", "ks/other"},
+		{"name of a destroyed copy", twice + "keyspace restore ks --as old; keyspace rm old --erase; put old/k kept",
+			"keyspace set ks --history 0", "erase ks --removed", "old/k"},
+		{"name of a destroyed origin", "put ks/k kept; keyspace rm ks; keyspace restore ks --as old; keyspace rm ks --erase; put ks/k SECRET; del ks/k",
+			"erase ks/k", "", "old/k"},
+		{"another prefix has moved in", secret + over + back + "keyspace thaw config; del config/k; put consul/web/k kept; " +
+			"keyspace set config --consul-prefix web/; del consul/app/k", "erase consul/app/k", "erase config/k; erase consul/web/k", "config/k"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
 				m := bed.singleServer("s1")
-				for step := range strings.SplitSeq(strings.ReplaceAll(c.setup, "SECRET", erasedSecret), ";") {
-					if args := strings.Fields(step); len(args) > 0 {
-						bed.mustOn(m, args...)
-						nodetest.Settle(time.Second)
-					}
-				}
+				runScript(bed, m, c.setup)
 				if got := strings.Join(followWarnings(bed, m, c.erase), "; "); got != c.advised {
 					t.Errorf("got the advice %q, want %q", got, c.advised)
 				}
@@ -109,6 +128,25 @@ func TestErasureNamesCopies(t *testing.T) {
 				for key := range strings.FieldsSeq(c.kept) {
 					bed.on(m, "get", key).expect(t, codeOK, "kept")
 				}
+			})
+		})
+	}
+}
+
+// Deleting is never advised for a value that is in use, or that a restore has not written.
+func TestErasureSparesValuesInUse(t *testing.T) {
+	for name, c := range map[string]struct{ setup, erase, want string }{
+		"a routed prefix": {"keyspace create consul --mode strong; put consul/app/k v; keyspace set config --consul-prefix app/; keyspace set config --consul-prefix none; " +
+			"keyspace thaw config; keyspace set config --consul-prefix web/", "erase consul/app/k", "run: meshkv erase config/k"},
+		"an older value": {"put prod/k v; backup FILE; put mine/k own; restore FILE --keyspaces prod --as mine --wins present", "erase prod/k", "run: meshkv erase mine/k"},
+		"the origin of a scratch copy": {"put prod/k v; backup FILE; restore FILE --keyspaces prod --as scratch", "keyspace rm scratch --erase",
+			"only if these values must disappear everywhere"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				m := bed.singleServer("s1")
+				runScript(bed, m, strings.ReplaceAll(c.setup, "FILE", filepath.Join(m.Disk.Dir, "backup")))
+				bed.on(m, strings.Fields(c.erase)...).expect(t, codeOK, c.want)
 			})
 		})
 	}
@@ -149,8 +187,8 @@ func TestEraseRemovedAndOverrideRejectMistakes(t *testing.T) {
 	})
 }
 
-// The admin of one keyspace learns that another has a copy, but not whether it has a value.
-func TestErasureHidesTheStateOfForeignCopies(t *testing.T) {
+// The admin of one keyspace learns that another has a copy, but not its name.
+func TestErasureHidesForeignCopies(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		a := bed.startSecured("host-1")
 		run := func(command string) string { return bed.must(append(strings.Fields(command), "--addr", a.socket())...) }
@@ -160,9 +198,34 @@ func TestErasureHidesTheStateOfForeignCopies(t *testing.T) {
 		for name, grants := range map[string]string{"own": "--admin ks", "both": "--admin ks --read old"} {
 			c := bed.dial(a.http, strings.TrimSpace(run("token "+name+" -o raw "+grants)))
 			e, err := c.Erase(t.Context(), "ks", "k")
-			want := []client.ErasureCopy{{Keyspace: "old", Key: "k", Reason: client.CopyRestored, Current: name == "both"}}
+			want := []client.ErasureCopy{{Keyspace: "old", Key: "k", Reason: client.CopyRestored, Current: true}}
+			if name == "own" {
+				want = []client.ErasureCopy{{Reason: client.CopyRestored}}
+			}
 			if err != nil || !slices.Equal(e.Copies, want) {
 				t.Errorf("%s: got %+v, %v, want %+v", grants, e.Copies, err, want)
+			}
+		}
+	})
+}
+
+func TestRecordCopyRequiresPermissionOnOrigin(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		a := bed.startSecured("host-1")
+		run := func(command string) string { return bed.must(append(strings.Fields(command), "--addr", a.socket())...) }
+		run("put payroll/k v")
+		for name, c := range map[string]struct {
+			grants, origin string
+			want           error
+		}{
+			"foreign": {"", "payroll", client.ErrDenied},
+			"missing": {"", "none", client.ErrDenied},
+			"reader":  {"--read payroll", "payroll", nil},
+			"admin":   {"--admin payroll", "payroll", nil},
+		} {
+			conn := bed.dial(a.http, strings.TrimSpace(run("token "+name+" -o raw --admin mine "+c.grants)))
+			if _, err := conn.Call(t.Context(), &client.Call{Op: client.OpRecordCopy, Keyspace: "mine", Key: c.origin}); !errors.Is(err, c.want) {
+				t.Errorf("%s: got %v, want %v", name, err, c.want)
 			}
 		}
 	})

@@ -59,22 +59,26 @@ func ErasureCopy(c client.ErasureCopy) string {
 	}
 	address := ShellQuote(subject)
 	var advice string
+	const everywhere = "only if these values must disappear everywhere, "
 	switch {
+	case c.Keyspace == "":
+		subject = "a keyspace that you may not read"
+		advice = "an administrator of the cluster can list it with 'meshkv erase --status'"
 	case c.Reason == client.CopyRemoved:
 		subject = "a removed keyspace named " + c.Keyspace
-		advice = "to erase it, run: meshkv erase " + c.Keyspace + " --removed"
+		advice = everywhere + "run: meshkv erase " + c.Keyspace + " --removed"
 	case c.Current && (c.Key == "" || c.Reason == client.CopyShadowed): // a shadowed keyspace rejects deletes
-		advice = "if you need none of the keys of " + c.Keyspace + ", run: meshkv keyspace rm " + c.Keyspace + " --erase"
+		advice = everywhere + "and you need none of the keys of " + c.Keyspace + ", run: meshkv keyspace rm " + c.Keyspace + " --erase"
 	case c.Key == "":
-		advice = "to erase the past values of all its keys and turn its history off, run: meshkv keyspace set " + c.Keyspace + " --history 0"
+		advice = everywhere + "turn its history off, which erases the past values of all its keys and keeps the current ones; to do so, run: meshkv keyspace set " + c.Keyspace + " --history 0"
 	case c.Current:
 		del := "meshkv del " + address
 		if c.Frozen {
 			del += " --override"
 		}
-		advice = "to delete its current value and erase it, run: " + del + " && meshkv erase " + address
+		advice = "its current value dates from the copying; if that is the value to erase, run: " + del + " && meshkv erase " + address
 	default:
-		advice = "to erase its past values, run: meshkv erase " + address
+		advice = "to erase its past values and keep the current one, run: meshkv erase " + address
 	}
 	reason := cmp.Or(copyReasons[c.Reason], string(c.Reason))
 	return fmt.Sprintf("warning: %s is NOT erased, and may have the same values (%s); %s", subject, reason, advice)

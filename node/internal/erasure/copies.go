@@ -29,10 +29,10 @@ func (e *Eraser) copies(ctx context.Context, x *system.Erasure) (all []client.Er
 	address, links := e.linksOf(x.Generation)
 	for _, l := range links {
 		c, linked := counterpart(l, address, string(x.Key))
-		if !linked {
+		if !linked || l.Destroyed != nil && *l.Destroyed != x.Generation {
 			continue
 		}
-		if c, remains := e.inspect(ctx, c, l.At); remains && !slices.Contains(all, c) {
+		if c, remains := e.inspect(ctx, c, l); remains && !slices.Contains(all, c) {
 			all = append(all, c)
 		}
 	}
@@ -54,7 +54,7 @@ func (e *Eraser) linksOf(g system.Generation) (address string, links []system.Li
 }
 
 // counterpart returns what corresponds to a key of keyspace on the other side of l. An empty key stands
-// for all keys. Current is set if that side is a mere copy, which does not receive later writes.
+// for all keys. Current is set if that side is the copy; see inspect.
 func counterpart(l system.Link, keyspace, key string) (c client.ErasureCopy, linked bool) {
 	switch {
 	case l.Prefix != "":
@@ -66,7 +66,7 @@ func counterpart(l system.Link, keyspace, key string) (c client.ErasureCopy, lin
 	}
 	c.Keyspace, c.Key = l.Origin, key
 	if keyspace == l.Origin {
-		c.Keyspace, c.Current = l.Copy, !l.Routes
+		c.Keyspace, c.Current = l.Copy, true
 	}
 	mount := consulmount.Mount{Prefix: l.Prefix}
 	switch {
@@ -83,8 +83,9 @@ func counterpart(l system.Link, keyspace, key string) (c client.ErasureCopy, lin
 	return c, false
 }
 
-// inspect completes c, and reports whether it may still have values that were copied at the given time.
-func (e *Eraser) inspect(ctx context.Context, c client.ErasureCopy, copied time.Time) (_ client.ErasureCopy, remains bool) {
+// inspect completes c, and reports whether it may still have values that l has copied. It keeps c.Current,
+// which makes the CLI advise a deletion, only if the current values are known to be those copies.
+func (e *Eraser) inspect(ctx context.Context, c client.ErasureCopy, l system.Link) (_ client.ErasureCopy, remains bool) {
 	g, removed, err := e.Current(c.Keyspace)
 	if err != nil { // the name has never had a keyspace
 		return c, false
@@ -95,11 +96,13 @@ func (e *Eraser) inspect(ctx context.Context, c client.ErasureCopy, copied time.
 	var last *system.Erasure // the last erasure of c since the values were copied
 	for _, x := range e.cfg.Registry.Erasures() {
 		sameSubject := x.Generation == g && string(x.Key) == c.Key
-		if !x.At.Before(copied) && (sameSubject || x.Destroys(g) && !x.Implied) {
+		if !x.At.Before(l.At) && (sameSubject || x.Destroys(g) && !x.Implied) {
 			last = x
 		}
 	}
+	shadowed := c.Reason == client.CopyShadowed // such a keyspace accepts no writes
 	if c.Key == "" {
+		c.Current = c.Current && (shadowed || l.State == consulmount.Returned)
 		return c, c.Current || last == nil
 	}
 
@@ -108,13 +111,21 @@ func (e *Eraser) inspect(ctx context.Context, c client.ErasureCopy, copied time.
 	if !removed {
 		entry, err = client.NewKeyspace(e.cfg.Router, c.Keyspace).Get(ctx, c.Key, nil)
 	}
-	c.Current = c.Current && !errors.Is(err, client.ErrNotFound) // after any other error, assume a value
+	copied := err == nil && l.Wrote(entry.Modified) && !e.routesPrefix(c.Keyspace)
+	c.Current = c.Current && (copied || shadowed && !errors.Is(err, client.ErrNotFound))
 	if c.Current && g.Mode == client.ModeEventual {
 		settings, err := e.cfg.Replicas.Settings(ctx, g.Name)
 		c.Frozen = err == nil && settings.Frozen
 	}
 	erased := last != nil && (!last.Live || err == nil && spares(last, entry.Version))
 	return c, c.Current || !erased
+}
+
+// routesPrefix reports whether a keyspace has the current values of a Consul prefix.
+func (e *Eraser) routesPrefix(keyspace string) bool {
+	return slices.ContainsFunc(e.cfg.Registry.Links(keyspace), func(l system.Link) bool {
+		return l.Copy == keyspace && consulmount.Mount{State: l.State}.Routes()
+	})
 }
 
 // spares reports whether v is the version that was current when x began.

@@ -133,18 +133,30 @@ func (e *Eraser) DropRemovals(ctx context.Context, x *system.Erasure) (client.Er
 			return client.Erasure{}, err
 		}
 	}
+	if g, removed, _ := e.Current(x.Name); removed || g == x.Generation { // otherwise the links are those of a live keyspace
+		if err := e.cfg.Registry.EndLinks(ctx, x.Generation); err != nil {
+			return client.Erasure{}, err
+		}
+	}
 	return e.Report(ctx, x), nil
 }
 
-// RecordCopy executes client.OpRecordCopy.
-func (e *Eraser) RecordCopy(ctx context.Context, origin, target string) error {
+// RecordCopy executes client.OpRecordCopy, which a restore calls before its first write, and again with
+// finished set after its last.
+func (e *Eraser) RecordCopy(ctx context.Context, origin, target string, finished bool) error {
 	if err := errors.Join(system.CheckUserName(strings.TrimSuffix(origin, client.EventualSuffix)), system.CheckUserName(target)); err != nil {
 		return err
 	}
 	if _, _, err := e.Current(origin); err != nil || origin == target { // a backup from another cluster
 		return nil
 	}
-	return e.cfg.Registry.PutLink(ctx, system.Link{Origin: origin, Copy: target})
+	link := system.Link{Origin: origin, Copy: target}
+	for _, begun := range e.cfg.Registry.Links(target) {
+		if finished && begun.Origin == origin && begun.Prefix == "" && begun.Destroyed == nil {
+			link.Since = begun.Since
+		}
+	}
+	return e.cfg.Registry.PutLink(ctx, link)
 }
 
 // describe records in erasure which values are past, and removes them from the state of a strong

@@ -23,16 +23,24 @@ type Link struct {
 	Origin string `json:"origin"`
 	Prefix string `json:"prefix,omitempty"` // a prefix of Consul's keys; empty if Copy was restored from Origin
 	Copy   string `json:"copy"`
-	// At is when values were last copied. A record without it has the time of its own write.
-	At time.Time `json:"at,omitzero"`
-	// Routes means that Copy serves the Consul prefix, and so has its current values.
-	Routes bool `json:"-"`
+	// The copies are the values of Copy that were written from Since to At. A record without At has the
+	// time of its own write. If it lacks Since too, the copying has only begun.
+	Since time.Time `json:"since,omitzero"`
+	At    time.Time `json:"at,omitzero"`
+	// Destroyed is set once one of the two keyspaces is removed and erased. The link then applies only to
+	// the erasures of that keyspace, and not to a later one with the same name.
+	Destroyed *Generation `json:"destroyed,omitempty"`
+	// State is the state of the mount, if the link stands for one.
+	State consulmount.State `json:"-"`
 }
 
 // LinkOf returns the link between the two keyspaces of a mount.
 func LinkOf(m consulmount.Mount) Link {
-	return Link{Origin: m.Strong, Prefix: m.Prefix, Copy: m.Keyspace, Routes: m.Routes()}
+	return Link{Origin: m.Strong, Prefix: m.Prefix, Copy: m.Keyspace, State: m.State}
 }
+
+// Wrote reports whether a value of l.Copy that was written at t dates from the copying.
+func (l Link) Wrote(t time.Time) bool { return !t.Before(l.Since) && !t.After(l.At) }
 
 func (l Link) key() string { return linksPrefix + l.Copy + "/" + l.Origin + "/" + l.Prefix }
 
@@ -40,6 +48,20 @@ func (l Link) key() string { return linksPrefix + l.Copy + "/" + l.Origin + "/" 
 func (r *Registry) PutLink(ctx context.Context, l Link) error {
 	if err := PutJSON(ctx, r.ks, l.key(), l, nil); err != nil {
 		return fmt.Errorf("record that keyspace %s has copies of the keys of %s: %w", l.Copy, l.Origin, err)
+	}
+	return nil
+}
+
+// EndLinks records that g, the last keyspace with its name, is destroyed.
+func (r *Registry) EndLinks(ctx context.Context, g Generation) error {
+	for _, l := range r.Links(g.Name) {
+		if l.Destroyed != nil {
+			continue
+		}
+		l.Destroyed = &g
+		if err := r.PutLink(ctx, l); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -66,9 +88,13 @@ func (r *Registry) Links(keyspace string) (links []Link) {
 	}
 	for e, err := range r.ks.List(context.Background(), linksPrefix, nil) {
 		var l Link
-		if err == nil && json.Unmarshal(e.Value, &l) == nil {
-			add(l, &e)
+		if err != nil || json.Unmarshal(e.Value, &l) != nil {
+			continue
 		}
+		if l.Since.IsZero() && l.At.IsZero() {
+			l.Since = e.Modified
+		}
+		add(l, &e)
 	}
 	for e, err := range r.ks.List(context.Background(), consulmount.MountKey, nil) {
 		var m consulmount.Mount
