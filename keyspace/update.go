@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -55,7 +56,8 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 			if annotates(c) || k.resolutions.get(c.Key) != nil {
 				k.trimExpired(c.Key, now)
 			}
-			if onlyMissing && k.visibleSibling(c.Key) != nil {
+			// The map of flags belongs to the other keys of the update, so their condition covers it.
+			if onlyMissing && c.Key != managed.ConsulFlagsKey && k.visibleSibling(c.Key) != nil {
 				return fmt.Errorf("%w: key %.100q exists", client.ErrConflict, c.Key)
 			}
 		}

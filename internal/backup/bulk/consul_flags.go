@@ -3,7 +3,6 @@ package bulk
 import (
 	"context"
 	"iter"
-	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
@@ -41,29 +40,25 @@ func (t *Target) withFlags(ctx context.Context, keys iter.Seq2[KeyState, error])
 			yield(KeyState{}, err)
 			return
 		}
+		t.flags = flags
 		WithFlags(keys, flags)(yield)
 	}
 }
 
-// appendFlags adds the change that stores the flags of want, if t is flagged.
+// appendFlags adds the change that stores the flags of want, if t is flagged and its map differs.
 func (t *Target) appendFlags(changes []client.Change, key string, want *KeyState) []client.Change {
-	switch {
-	case !t.Flagged:
+	if !t.Flagged {
 		return changes
-	case len(want.Changes) == 0:
-		return append(changes, consulmount.SetFlags(key, nil, 0))
-	case want.Kind == client.TypeRegister:
-		return append(changes, consulmount.SetFlags(key, want.Changes[0].Value, want.Changes[0].Flags))
 	}
-	return changes
+	set := consulmount.SetFlags(key, nil, 0)
+	if len(want.Changes) > 0 && want.Kind == client.TypeRegister {
+		set = consulmount.SetFlags(key, want.Changes[0].Value, want.Changes[0].Flags)
+	}
+	if set.Verb == client.VerbMapRemove && t.flags[set.Path[0]] == "" {
+		return changes
+	}
+	return append(changes, set)
 }
 
-// cutFlags separates the changes that appendFlags has added from the others.
-func (t *Target) cutFlags(changes []client.Change) (flags, others []client.Change) {
-	if !t.Flagged {
-		return nil, changes
-	}
-	isFlags := func(c client.Change) bool { return c.Key == consulmount.FlagsKey }
-	flags = slices.DeleteFunc(slices.Clone(changes), func(c client.Change) bool { return !isFlags(c) })
-	return flags, slices.DeleteFunc(slices.Clone(changes), isFlags)
-}
+// isFlags reports whether appendFlags has added c.
+func (t *Target) isFlags(c client.Change) bool { return t.Flagged && c.Key == consulmount.FlagsKey }

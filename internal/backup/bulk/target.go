@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 )
 
 // A Target is an open keyspace to read from or write into. It may be an eventual
@@ -22,6 +23,8 @@ type Target struct {
 	Prefix   string                  // Keys and KeysAt yield only the keys with this prefix
 	// Flagged is true for an eventual keyspace whose keys are read and written with their Consul flags.
 	Flagged bool
+
+	flags consulmount.Flags // as of the last listing, if Flagged is true
 }
 
 // Open opens the named keyspace, which may be strong or eventual. It does not create a

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 )
 
 // replicationTimeout is how long an update waits for the other replicas; see Merger.AwaitReplicas.
@@ -20,6 +21,7 @@ const replicationTimeout = 10 * time.Second
 type updates struct {
 	merger   *Merger
 	skipAcks atomic.Bool // set once a member is too slow or down; later updates do not wait for replication
+	noFlags  atomic.Bool // set once the client has turned out to lack write permission on Consul's flags
 }
 
 // Apply implements repair.Store. It halves a batch that does not fit in one update, or has a key that
@@ -54,23 +56,36 @@ func (s *updates) isConditional(w *repair.Write) bool { return s.merger.OnlyMiss
 
 // write executes changes in as many updates as they need. Only the first has a condition.
 func (s *updates) write(ctx context.Context, changes []client.Change, onlyMissing bool) error {
-	if onlyMissing {
-		// The map of flags exists, so it cannot be in a conditional update. It comes first, because a
-		// repetition skips the keys that exist.
-		var flags []client.Change
-		flags, changes = s.merger.cutFlags(changes)
-		if err := s.write(ctx, flags, false); err != nil {
-			return err
-		}
-	}
 	for len(changes) > 0 {
 		n := fitting(changes)
-		if err := retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() error { return s.update(ctx, changes[:n], onlyMissing) }); err != nil {
+		if err := retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() error { return s.updateFlagged(ctx, changes[:n], onlyMissing) }); err != nil {
 			return err
 		}
 		changes, onlyMissing = changes[n:], false
 	}
 	return nil
+}
+
+// updateFlagged is like update. A client that may write only some keys writes them without their
+// Consul flags, as its puts do.
+func (s *updates) updateFlagged(ctx context.Context, changes []client.Change, onlyMissing bool) error {
+	m := s.merger
+	if !slices.ContainsFunc(changes, m.isFlags) {
+		return s.update(ctx, changes, onlyMissing)
+	}
+	if !s.noFlags.Load() {
+		if err := s.update(ctx, changes, onlyMissing); !errors.Is(err, client.ErrDenied) {
+			return err
+		}
+	}
+	if changes = slices.DeleteFunc(slices.Clone(changes), m.isFlags); len(changes) == 0 {
+		return nil
+	}
+	err := s.update(ctx, changes, onlyMissing)
+	if err == nil && !s.noFlags.Swap(true) {
+		m.Conn.Notef("warning: the keys are written without their Consul flags, which require write permission on %s/%s", m.Name(), consulmount.FlagsKey)
+	}
+	return err
 }
 
 func (s *updates) update(ctx context.Context, changes []client.Change, onlyMissing bool) error {
