@@ -2,6 +2,7 @@ package describe
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"reflect"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // A Policy says whose settings a keyspace has after [Description.Apply].
@@ -92,28 +94,48 @@ func (d *Description) Spec(ctx context.Context, c *bulk.Conn, name string) (clie
 }
 
 func (d *Description) applySettings(ctx context.Context, t *bulk.Target, policy Policy) error {
-	have, want := t.Settings, d.Settings
 	if t.Strong != nil {
-		if d.History == "" {
-			return nil
-		}
-		info, err := t.Keyspace.Info(ctx)
-		if err != nil {
-			return err
-		}
-		have, want = info.Settings, client.KeyspaceSettings{History: d.History}
+		return d.applyHistory(ctx, t, policy)
 	}
-	if policy == IfUnset && have != (client.KeyspaceSettings{}) {
+	if policy == IfUnset && t.HasSettings() {
 		return nil
 	}
-	change := difference(have, want)
-	if want.History == "" { // never turn on a history that an operator has turned off
+	change := difference(t.Settings, d.Settings)
+	if d.Settings.History == "" { // never turn on a history that an operator has turned off
 		change.History = nil
 	}
 	if change.Empty() {
 		return nil
 	}
 	return t.ChangeSettings(ctx, &change)
+}
+
+// applyHistory sets the history period of a strong keyspace. It only warns if that would erase past
+// values, or if the client may write the keys but not the settings.
+func (d *Description) applyHistory(ctx context.Context, t *bulk.Target, policy Policy) error {
+	if d.History == "" {
+		return nil
+	}
+	info, err := t.Keyspace.Info(ctx)
+	have, want := info.Settings, client.KeyspaceSettings{History: d.History}
+	if err != nil || have == want || policy == IfUnset && have.History != "" {
+		return err
+	}
+	warn := func(reason string) {
+		t.Conn.Notef("warning: %s keeps its history period, because %s; to set the saved one, run 'meshkv keyspace set %[1]s --history %[3]s'",
+			t.Name(), reason, display.ShellQuote(d.History))
+	}
+	shortens := have.History != "" && want.HistoryRetention() < have.HistoryRetention()
+	if !t.Absent && (shortens || want.HistoryRetention() == 0) {
+		warn("the saved one would erase past values")
+		return nil
+	}
+	err = t.ChangeSettings(ctx, &client.SettingsChange{History: &d.History})
+	if errors.Is(err, client.ErrDenied) {
+		warn("changing it requires admin permission")
+		return nil
+	}
+	return err
 }
 
 // difference returns the change that turns have into want. It matches the fields of the two types
