@@ -77,6 +77,7 @@ type saveJob struct {
 	opts   SaveOptions
 	report *Report
 
+	listed []client.KeyspaceInfo // at the start, including those that are not selected
 	out    *Writer
 	causes []error  // the error for each entry of report.Missing
 	advice []string // how to include the missing keyspaces, without duplicates
@@ -146,7 +147,10 @@ func (j *saveJob) write(ctx context.Context, w io.Writer, all []client.KeyspaceI
 	if len(j.causes) > 0 && len(j.report.Keyspaces) == 0 {
 		return j.incompleteError("nothing was saved")
 	}
-	if err := describe.CheckUnmoved(ctx, j.conn, all); err != nil {
+	saved := slices.DeleteFunc(slices.Clone(all), func(info client.KeyspaceInfo) bool {
+		return slices.ContainsFunc(j.report.Missing, func(m Missing) bool { return m.Name == info.Name })
+	})
+	if err := describe.CheckUnmoved(ctx, j.conn, j.listed, saved); err != nil {
 		return err
 	}
 	return errors.Join(j.out.Close(), buffered.Flush())

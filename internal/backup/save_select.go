@@ -60,6 +60,7 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 	if i := missing(); i >= 0 {
 		return nil, fmt.Errorf("keyspace %s: %w", only[i], client.ErrNotFound)
 	}
+	j.listed = slices.Clone(all)
 	if len(only) > 0 {
 		all = slices.DeleteFunc(all, func(i client.KeyspaceInfo) bool { return !slices.Contains(only, i.Name) })
 	}

@@ -56,6 +56,14 @@ func (t *Target) Fences(ctx context.Context, revision uint64) (Fences, error) {
 	return t.Conn.readFences(ctx, t.Name(), revision, false)
 }
 
+// HidesFences reports whether the client lacks the permission to read the fences of the keyspace.
+func (t *Target) HidesFences(ctx context.Context) bool {
+	span := consulmount.Fences()
+	span.Limit = 1
+	_, err := t.Conn.StrongCall(ctx, t.Name(), &client.StrongCall{Kind: client.CallRange, Range: &span, Local: true})
+	return errors.Is(err, client.ErrDenied)
+}
+
 // LocalFences is like [Target.Fences], but reads one replica, and so needs no quorum.
 func (c *Conn) LocalFences(ctx context.Context, strong string) (Fences, error) {
 	return c.readFences(ctx, strong, 0, true)

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // servedPrefix returns the Consul prefix that the eventual keyspace t serves, and sets t.Flagged if
@@ -93,22 +94,29 @@ func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 	adopted := toEventual(view, now)
 	own := filter(r.want, isConsulKey)
 	r.want = union(adopted, r.want)
-	if !r.saved.Settings.Frozen {
-		return nil
+	frozen := r.saved.Settings.Frozen
+	if frozen { // it was the copy that a move back leaves, so its own Consul keys were out of date
+		r.saved.Settings.Frozen = t.Settings.Frozen
 	}
-	// The keyspace was the copy that a move back leaves, so its own Consul keys were out of date.
-	r.saved.Settings.Frozen = t.Settings.Frozen
 	skips := t.SkipList(false)
 	defer skips.Close()
 	r.stale = make(map[string]bool)
+	unseen, first := 0, ""
 	for both, err := range bulk.Join(adopted, own, func(k *bulk.KeyState) string { return k.Key }) {
-		if err != nil {
+		switch {
+		case err != nil:
 			return err
-		}
-		if both[0] == nil {
+		case both[0] != nil:
+		case frozen:
 			r.stale[both[1].Key] = true
 			skips.Add(both[1].Key, onlyCopy)
+		default:
+			unseen, first = unseen+1, cmp.Or(first, both[1].Key)
 		}
+	}
+	if unseen > 0 { // after a thaw, nothing tells a leftover of a move from a key that native clients use
+		t.Conn.Notef("warning: %s: the file has %s, such as %q, that Consul's clients did not see then; if an earlier move has left them behind, delete them again",
+			t.Name(), display.Keys(unseen), first)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -33,6 +34,8 @@ type Saved struct {
 	Selected bool
 	// NoFlags is true if the file says nothing about flags, so that equal values keep theirs.
 	NoFlags bool
+	// PrunedAt, if not zero, is the time of an export whose missing keys the command deletes.
+	PrunedAt time.Time
 }
 
 // moved returns the prefixes that had left a strong keyspace.

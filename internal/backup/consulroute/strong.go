@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -48,6 +49,35 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 		hasOwnRoute := eventual != nil && eventual.Selected || slices.ContainsFunc(r.saved.moved(), isAt(mount))
 		if fence.Phase == consulmount.InEventual && !hasOwnRoute && consulmount.Overlaps(fence.Prefix, t.Prefix) {
 			r.followed = append(r.followed, mount)
+		}
+	}
+	return r.omitUnnamed(ctx)
+}
+
+// omitUnnamed keeps a prefix from being pruned if it may have been in an eventual keyspace when the
+// export was written. Version 0.5 omits such a prefix without naming it.
+func (r *Route) omitUnnamed(ctx context.Context) error {
+	t := r.target
+	if t.Strong == nil || r.saved.PrunedAt.IsZero() || len(r.saved.Consul) > 0 {
+		return nil
+	}
+	mounts, err := describe.MaybeMoved(ctx, t, r.saved.PrunedAt)
+	if err != nil {
+		return err
+	}
+	for _, m := range mounts {
+		lacking := !r.fences.Protect(m.Prefix) // Follow prunes no key under a fence
+		for _, err := range filter(r.want, func(k *bulk.KeyState) bool { return strings.HasPrefix(k.Key, m.Prefix) }) {
+			if err != nil {
+				return err
+			}
+			lacking = false
+			break
+		}
+		if lacking {
+			r.omitted = append(r.omitted, m.Prefix)
+			t.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and they may have been in the eventual keyspace %s; load an export of it with 'meshkv import %s FILE'",
+				m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))
 		}
 	}
 	return nil

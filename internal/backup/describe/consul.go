@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // A Mount says that the eventual keyspace Keyspace has the Consul keys under Prefix of the keyspace
@@ -37,8 +39,20 @@ func served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mou
 		return nil, nil
 	}
 	mount := Mount{Keyspace: info.Name, Prefix: info.ConsulPrefix}
-	for e, err := range client.NewKeyspace(c, consulmount.Registry).List(ctx, consulmount.MountKey+info.Name, nil) {
-		if errors.Is(err, client.ErrDenied) {
+	recorded, err := recordedMounts(ctx, c, info.Name)
+	for _, m := range recorded {
+		if m.Keyspace == info.Name && m.Routes() {
+			mount.Strong = m.Strong
+		}
+	}
+	return []Mount{mount}, err
+}
+
+// recordedMounts returns the registry's mounts, in any state, of the keyspaces whose names start
+// with prefix. A client that may not read them gets none.
+func recordedMounts(ctx context.Context, c *bulk.Conn, prefix string) (mounts []consulmount.Mount, err error) {
+	for e, err := range client.NewKeyspace(c, consulmount.Registry).List(ctx, consulmount.MountKey+prefix, nil) {
+		if errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrNotFound) {
 			break
 		}
 		var m consulmount.Mount
@@ -48,25 +62,60 @@ func served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mou
 		if err != nil {
 			return nil, fmt.Errorf("read the Consul prefix: %w", err)
 		}
-		if m.Keyspace == info.Name && m.Routes() {
-			mount.Strong = m.Strong
-		}
+		mounts = append(mounts, m)
 	}
-	return []Mount{mount}, nil
+	return mounts, nil
 }
 
-// CheckUnmoved fails if a Consul prefix has moved to an eventual keyspace since the node listed the
+// CheckUnmoved fails if a Consul prefix has moved to an eventual keyspace since the node listed all
 // keyspaces before. A file that was written meanwhile may have that prefix's keys in neither keyspace.
-func CheckUnmoved(ctx context.Context, c *bulk.Conn, before []client.KeyspaceInfo) error {
-	if !slices.ContainsFunc(before, func(info client.KeyspaceInfo) bool { return info.Mode == client.StrongMode }) {
+// It warns about a prefix whose keyspace is not among the saved ones, of which the node may not know.
+func CheckUnmoved(ctx context.Context, c *bulk.Conn, before, saved []client.KeyspaceInfo) error {
+	strong := slices.DeleteFunc(slices.Clone(saved), func(info client.KeyspaceInfo) bool { return info.Mode != client.StrongMode })
+	if len(strong) == 0 {
 		return nil
 	}
 	now, err := c.Keyspaces(ctx)
+	if err != nil {
+		return err
+	}
 	for _, info := range now {
-		i := slices.IndexFunc(before, func(old client.KeyspaceInfo) bool { return old.Name == info.Name })
-		if info.ConsulPrefix != "" && i >= 0 && before[i].ConsulPrefix != info.ConsulPrefix {
+		unchanged := func(old client.KeyspaceInfo) bool {
+			return old.Name == info.Name && old.ConsulPrefix == info.ConsulPrefix
+		}
+		if info.ConsulPrefix != "" && !slices.ContainsFunc(before, unchanged) {
 			return fmt.Errorf("%w: the Consul prefix %q has moved to keyspace %s meanwhile, so its keys may be missing; repeat the command", client.ErrConflict, info.ConsulPrefix, info.Name)
 		}
 	}
-	return err
+	for _, info := range strong {
+		fences, err := c.LocalFences(ctx, info.Name)
+		if err != nil { // the file is still worth having
+			c.Notef("warning: cannot check whether a Consul prefix of %s has moved meanwhile: %s", info.Name, display.Printable(err.Error()))
+		}
+		for _, m := range Moved(info.Name, fences) {
+			if !slices.ContainsFunc(saved, func(s client.KeyspaceInfo) bool { return s.Name == m.Keyspace }) {
+				c.Notef("warning: the file lacks the keys of %s under %q, because they are in keyspace %s; save that keyspace too", m.Strong, m.Prefix, m.Keyspace)
+			}
+		}
+	}
+	return nil
+}
+
+// MaybeMoved returns the prefixes that may have been outside the strong keyspace t at a time. If its
+// history does not reach that far, these are the prefixes of all recorded moves, which only
+// administrators may read.
+func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) ([]Mount, error) {
+	fences, err := t.FencesAt(ctx, client.Past{At: at})
+	if err == nil {
+		return Moved(t.Name(), fences), nil
+	}
+	// The history is too short, or the node too old, or the time in its future, or its keeper down.
+	recorded, err := recordedMounts(ctx, t.Conn, "")
+	var mounts []Mount
+	for _, m := range recorded {
+		if m.Strong == t.Name() {
+			mounts = append(mounts, Mount{Keyspace: m.Keyspace, Strong: m.Strong, Prefix: m.Prefix})
+		}
+	}
+	return mounts, err
 }

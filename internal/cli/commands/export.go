@@ -16,11 +16,12 @@ func (a *app) exportCommand() *cobra.Command {
 		at     momentFlag
 	)
 	cmd := &cobra.Command{
-		Use:   "export KS > FILE",
+		Use:   "export KS[/PREFIX] > FILE",
 		Short: "Write a keyspace to a file, as JSON lines or CSV",
 		Long: "Write all keys of a keyspace to stdout, one JSON line per value, field and element, as input for 'meshkv import' and\n" +
 			"'meshkv keyspace rollback'. The last line has a checksum; a file without it is rejected.\n" +
-			"With --all, every keyspace of the target node is exported, one after another.\n\n" +
+			"With --all, every keyspace of the target node is exported, one after another. With a PREFIX, only the keys that\n" +
+			"have it are exported, under the rest of their names, as input for 'meshkv import KS/PREFIX'.\n\n" +
 			"Ephemeral values are skipped and counted. Logs and bounded counters cannot be imported, so the export\n" +
 			"fails if it finds one, unless --partial skips them too.\n\n" +
 			"--format csv writes a table for spreadsheets instead, with the columns key, value and expires. It includes\n" +
@@ -44,10 +45,13 @@ func (a *app) exportCommand() *cobra.Command {
 			}
 			name := "--all"
 			if !all {
-				name = args[0]
-				if err := keypath.CheckKeyspace(name); err != nil {
+				var err error
+				if name, o.Prefix, err = keypath.ParsePrefix(args[0]); err != nil {
 					return err
 				}
+			}
+			if o.Prefix != "" && format == "csv" {
+				return usererr.Usagef("--format csv exports a whole keyspace; omit the prefix")
 			}
 			if isTerminal(a.stdout) {
 				return usererr.Usagef("refusing to write an export to a terminal; redirect it: meshkv export %s > FILE ('meshkv ls' shows the keys)", name)

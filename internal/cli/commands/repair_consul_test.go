@@ -1,17 +1,22 @@
 package commands
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
@@ -21,19 +26,20 @@ type consulBed struct {
 	*testbed
 	t           *testing.T
 	api, consul string
+	env         map[string]string // of the commands
 }
 
 func newConsulBed(t *testing.T, bed *testbed, name string) *consulBed {
 	a := bed.newAgent(name)
 	at := a.sys.machine.Host.Addr(8500)
 	a.withFlags("--server", "--bootstrap-servers", name, "--consul", at).start()
-	return &consulBed{bed, t, a.http, at}
+	return &consulBed{testbed: bed, t: t, api: a.http, consul: at}
 }
 
 // run runs a command that must succeed, and returns its result.
 func (b *consulBed) run(command string) result {
 	b.t.Helper()
-	r := b.meshkv(append(strings.Fields(command), "--addr", b.api)...)
+	r := b.command(append(strings.Fields(command), "--addr", b.api)...).withEnv(b.env).run()
 	if r.code != codeOK {
 		b.t.Fatalf("%s: exit code %d:\n%s%s", command, r.code, r.stdout, r.stderr)
 	}
@@ -230,4 +236,149 @@ func TestMoveKeepsKeysBehindRestoredFence(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Version 0.5 exports a strong keyspace without naming its moved prefixes.
+func TestPruneKeepsPrefixThatOldExportOmits(t *testing.T) {
+	for _, age := range []time.Duration{0, 3 * time.Hour} { // the history covers an hour
+		t.Run(age.String(), func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1 other=old:0")
+				b.move(true)
+				at, err := time.Parse(time.RFC3339, b.now())
+				if err != nil {
+					t.Fatal(err)
+				}
+				header := fmt.Sprintf(`{"format":"meshkv-export/1","keyspace":"consul","node":"host-1","at":%q}`, at.Add(-age).Format(time.RFC3339))
+				_, rest, _ := strings.Cut(b.run("export consul").stdout, "\n")
+				b.move(false)
+				b.write("new=1:0")
+				b.run("import consul --prune --force "+writeFile(t, header+"\n"+rest)).expect(t, codeOK, "1 deleted")
+				b.want("app/a=1:1 other=old:0")
+			})
+		})
+	}
+}
+
+func TestRestoreWarnsOfThawedCopy(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b, backup := newConsulBed(t, bed, "host-1"), filepath.Join(t.TempDir(), "backup")
+		b.write("app/a=1:1 app/gone=1:2")
+		b.move(true)
+		b.move(false)
+		b.run("keyspace thaw config")
+		b.write("app/a=2:3 app/gone")
+		b.run("backup " + backup)
+		b.run("del --prefix --yes config/")
+		b.move(true)
+		b.run("restore --wins backup "+backup).expect(t, codeOK, `1 key, such as "gone", that Consul's clients did not see`)
+		b.want("app/a=2:3 app/gone=1:2")
+	})
+}
+
+// A callHook runs before each call.
+type callHook struct {
+	client.Caller
+	before func(*client.Call)
+}
+
+func (h callHook) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	h.before(c)
+	return h.Caller.Call(ctx, c)
+}
+
+func TestBackupNoticesFirstMoveOfConsulPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1")
+		move := sync.OnceFunc(func() { b.move(true) })
+		conn := &bulk.Conn{Caller: callHook{bed.dial(b.api, ""), func(c *client.Call) {
+			if c.Op == client.OpBackupSecurity { // the keyspaces have been listed
+				move()
+			}
+		}}}
+		if _, err := backup.Save(t.Context(), conn, backup.Output{Writer: io.Discard}, backup.SaveOptions{}); !errors.Is(err, client.ErrConflict) {
+			t.Errorf("a backup during the move: got %v, want a conflict", err)
+		}
+		b.run("backup --keyspaces consul "+t.TempDir()+"/strong").expect(t, codeOK, `lacks the keys of consul under "app/"`)
+	})
+}
+
+func TestRestoreOfMissingKeysKeepsFlagsOfNewKey(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b, file := newConsulBed(t, bed, "host-1"), filepath.Join(t.TempDir(), "backup")
+		b.write("app/a=old:1 app/b=old:2 app/c=old:3")
+		b.move(true)
+		b.run("backup " + file)
+		b.write("app/a app/b")
+		create := sync.OnceFunc(func() { b.write("app/a=new:4") })
+		conn := &bulk.Conn{Caller: callHook{bed.dial(b.api, ""), func(c *client.Call) {
+			if c.Op == client.OpUpdate {
+				create()
+			}
+		}}}
+		r, err := backup.OpenRestore(bulk.Input{Path: file}, backup.RestoreOptions{Wins: backup.WinsMissing})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		if _, err := r.Run(t.Context(), conn); err != nil {
+			t.Fatal(err)
+		}
+		b.want("app/a=new:4 app/b=old:2 app/c=old:3")
+	})
+}
+
+// newSecuredConsulBed returns a secured cluster's administrator, and a function that creates a client
+// with the given permissions.
+func newSecuredConsulBed(t *testing.T, bed *testbed) (admin *consulBed, newClient func(grants string) *consulBed) {
+	a := bed.startSecured("host-1")
+	admin = &consulBed{testbed: bed, t: t, api: a.socket()}
+	admin.run("keyspace create consul --mode strong")
+	clients := 0
+	return admin, func(grants string) *consulBed {
+		clients++
+		token := strings.TrimSpace(admin.run(fmt.Sprintf("token client-%d -o raw %s", clients, grants)).stdout)
+		return &consulBed{testbed: bed, t: t, api: "https://" + a.http, env: map[string]string{accessTokenEnv: token}}
+	}
+}
+
+func TestImportUnderConsulPrefixNeedsNoPermissionOnFlags(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, newClient := newSecuredConsulBed(t, bed)
+		admin.run("import consul " + writeFile(t, `{"key":"app/db/flagged","value":"MQ==","flags":7}`))
+		admin.move(true)
+		limited := newClient("--read config --write config/db/")
+		admin.run("put source/plain 2")
+		if r := limited.run("import config/db/ " + writeFile(t, admin.run("export source").stdout)); strings.Contains(r.stderr, "warning") {
+			t.Errorf("an import without flags warns: %s", r.stderr)
+		}
+		admin.run("put source/flagged 3")
+		limited.run("import config/db/ "+writeFile(t, admin.run("export source").stdout)).expect(t, codeOK, "1 put", "without their Consul flags")
+		limited.run("get config/db/flagged").expect(t, codeOK, "3")
+	})
+}
+
+func TestRestoreKeepsHistoryOfStrongKeyspace(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, newClient := newSecuredConsulBed(t, bed)
+		dir := t.TempDir()
+		admin.run("put consul/k saved")
+		for _, period := range []string{"0", "2h", "9h"} {
+			admin.run("keyspace set consul --history " + period)
+			admin.run("backup --keyspaces consul " + dir + "/" + period)
+		}
+		admin.run("keyspace set consul --history 5h")
+		admin.run("put consul/k past")
+		at := admin.now()
+		for _, period := range []string{"0", "2h"} {
+			admin.run("restore --wins backup "+dir+"/"+period).expect(t, codeOK, "would erase past values")
+			admin.run("get consul/k --at "+at).expect(t, codeOK, "past")
+		}
+		newClient("--read consul --write consul").run("restore --wins backup "+dir+"/9h").expect(t, codeOK, "keyspace set consul --history 9h")
+		admin.run("export --all").expect(t, codeOK, `"history":"5h`)
+		admin.run("restore --wins backup " + dir + "/9h")
+		admin.run("export --all").expect(t, codeOK, `"history":"9h`)
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,11 +26,13 @@ type ExportOptions struct {
 	Partial bool
 	// At, if not nil, makes [Client.Export] write the keys as they were at that time.
 	At *client.Moment
+	// Prefix makes [Client.Export] write only the keys that have it, and cut it from their names.
+	Prefix string
 }
 
 // Export writes all keys of a keyspace to w, and a summary to t.Messages.
 func (t *Client) Export(ctx context.Context, w io.Writer, keyspace string, o ExportOptions) error {
-	return t.withTarget(ctx, keyspace, func(c *bulk.Target) error {
+	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error {
 		return t.export(ctx, w, c, exportHeader{Partial: o.Partial}, o.At)
 	})
 }
@@ -70,7 +73,8 @@ func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) er
 			return err
 		}
 	}
-	if err := describe.CheckUnmoved(ctx, node, all); err != nil {
+	saved := slices.DeleteFunc(slices.Clone(all), func(info client.KeyspaceInfo) bool { return slices.Contains(denied, info.Name) })
+	if err := describe.CheckUnmoved(ctx, node, all, saved); err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
 	if len(denied) > 0 {
@@ -99,8 +103,8 @@ func exportRevision(ctx context.Context, c *bulk.Target) (uint64, error) {
 		}
 		return 0, err
 	}
-	if c.Strong == nil {
-		return 0, nil
+	if c.Strong == nil || c.Prefix != "" {
+		return c.Revision(ctx)
 	}
 	r, err := c.Strong.Txn(ctx, &client.Txn{})
 	return r.Revision, err
@@ -120,11 +124,11 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	}
 	head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
 	keys := c.Keys(ctx, revision)
+	var past client.Past
 	var fences bulk.Fences // they belong to this keyspace, not to its contents
 	if at == nil {
 		fences, err = c.Fences(ctx, revision)
 	} else {
-		var past client.Past
 		if keys, past, err = c.KeysAt(ctx, *at); err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
@@ -138,6 +142,11 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	if c.Strong != nil {
 		head.Consul = describe.Moved(name, fences)
 	}
+	if c.Prefix != "" {
+		if keys, err = cutPrefix(ctx, c, &head, keys, past); err != nil {
+			return fmt.Errorf("export: %w", err)
+		}
+	}
 	defer t.ShowProgress("")
 	var out *exportWriter
 	skipped := 0
@@ -150,12 +159,12 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 			if err != nil {
 				return err
 			}
-			if fences.IsFence(k.Key) {
+			if fences.IsFence(c.Prefix + k.Key) {
 				continue
 			}
 			if k.Unexportable != "" {
 				if !head.Partial && k.Unexportable != bulk.BoundToNode {
-					return fmt.Errorf("%s/%s is %s, which cannot be imported; --partial skips such keys", name, display.Printable(k.Key), k.Unexportable)
+					return fmt.Errorf("%s/%s is %s, which cannot be imported; --partial skips such keys", name, display.Printable(c.Prefix+k.Key), k.Unexportable)
 				}
 				skipped++
 			}

@@ -49,10 +49,13 @@ func resultOf(m *bulk.Merger) Result {
 }
 
 // route finds out where the keys of the section belong in the keyspace c.
-func (e *section) route(ctx context.Context, c *bulk.Target, dryRun bool) (*consulroute.Route, error) {
+func (e *section) route(ctx context.Context, c *bulk.Target, dryRun, prune bool) (*consulroute.Route, error) {
 	var file consulroute.File
 	self := e.saved(c.Name())
 	self.Selected = true
+	if prune && c.Prefix == "" && e.header.Keyspace == c.Name() {
+		self.PrunedAt = e.header.At
+	}
 	for _, other := range e.beside {
 		if other == e {
 			file = append(file, self)
@@ -113,7 +116,7 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 	if f.expired > 0 {
 		t.Notef("skipped values whose expiry time has passed: %s", display.Thousands(f.expired))
 	}
-	route, err := f.route(ctx, c, o.DryRun)
+	route, err := f.route(ctx, c, o.DryRun, o.Prune)
 	if err != nil {
 		return Result{}, fmt.Errorf("import: %w", err)
 	}
@@ -268,15 +271,30 @@ func (t *Client) withSection(ctx context.Context, keyspace string, in bulk.Input
 		f = e.sections[i]
 		f.beside = e.sections
 	}
-	if o.Prefix != "" && f.lines > 0 {
-		prefixed, err := f.withKeyPrefix(o.Prefix)
+	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error {
+		if o.Prefix == "" || f.lines == 0 {
+			return fn(c, f)
+		}
+		served, err := f.served(ctx, c)
+		if err != nil {
+			return err
+		}
+		prefixed, err := f.withKeyPrefix(o.Prefix, served)
 		if err != nil {
 			return fmt.Errorf("%s cannot be imported under this prefix, and nothing was changed: %w", in.Name(), err)
 		}
 		defer prefixed.close()
 		prefixed.sections[0].header = f.header
 		prefixed.sections[0].header.Consul = nil // the keys have other names now
-		f = prefixed.sections[0]
+		return fn(c, prefixed.sections[0])
+	})
+}
+
+// served reports whether e is an export of an eventual keyspace that served the Consul prefix c.Prefix.
+func (e *section) served(ctx context.Context, c *bulk.Target) (bool, error) {
+	if c.Strong == nil || e.header.Format == "" || consulmount.CheckPrefix(c.Prefix) != nil {
+		return false, nil
 	}
-	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error { return fn(c, f) })
+	mounts, err := describe.MaybeMoved(ctx, c, e.header.At)
+	return slices.Contains(mounts, describe.Mount{Keyspace: e.header.Keyspace, Strong: c.Name(), Prefix: c.Prefix}), err
 }

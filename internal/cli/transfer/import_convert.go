@@ -60,7 +60,8 @@ func spoolImport(write func(io.Writer) error) (*importFile, error) {
 
 // withKeyPrefix returns a copy of a section in which prefix precedes each key. The section must
 // not be empty.
-func (e *section) withKeyPrefix(prefix string) (*importFile, error) {
+// If onlyConsul is true, it omits the keys that Consul's clients do not see.
+func (e *section) withKeyPrefix(prefix string, onlyConsul bool) (*importFile, error) {
 	// The records of a Consul prefix mean nothing under other names, so they become flags and a key.
 	flags, mount := make(consulmount.Flags), consulmount.Mount{Prefix: prefix}
 	err := e.eachChange(func(_ int, p bulk.KeyChange) error {
@@ -72,7 +73,7 @@ func (e *section) withKeyPrefix(prefix string) (*importFile, error) {
 	}
 	return spoolImport(func(w io.Writer) error {
 		return e.eachChange(func(line int, p bulk.KeyChange) error {
-			if p.Key == consulmount.FlagsKey || p.Key == consulmount.CopiesKey {
+			if p.Key == consulmount.FlagsKey || p.Key == consulmount.CopiesKey || onlyConsul && consulmount.IsForeign(p.Key) {
 				return nil
 			}
 			if p.Verb == client.VerbPut && p.Flags == 0 {

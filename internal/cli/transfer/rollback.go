@@ -52,7 +52,7 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	if err := requireInitialSync(ctx, m.Target, name); err != nil {
 		return err
 	}
-	route, err := f.route(ctx, m.Target, m.DryRun)
+	route, err := f.route(ctx, m.Target, m.DryRun, true)
 	if err != nil {
 		return err
 	}
