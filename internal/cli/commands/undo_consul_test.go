@@ -35,14 +35,6 @@ func TestUndoFollowsConsulPrefix(t *testing.T) {
 func TestUndoAcrossMoveOfConsulPrefix(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		b := newConsulBed(t, bed, "host-1")
-		followAdvice := func(r result) {
-			t.Helper()
-			advice := regexp.MustCompile(`run: meshkv (export .*) > FILE && meshkv (import .*)`).FindStringSubmatch(r.stderr)
-			if advice == nil {
-				t.Fatalf("no advice in %s", r.stderr)
-			}
-			b.run(strings.Replace(advice[2], "FILE", writeFile(t, b.run(advice[1]).stdout), 1))
-		}
 		b.write("app/a=1:1 app/b=1:2 app/stale=1:3")
 		since := b.now()
 		b.write("app/a")
@@ -51,13 +43,13 @@ func TestUndoAcrossMoveOfConsulPrefix(t *testing.T) {
 		b.write("app/b=2:4")
 		b.run("undo config --since "+since).expect(t, codeOK, "a move of the Consul prefix")
 		b.want("app/b=1:2 app/stale=1:3")
-		followAdvice(b.run("undo consul/app/ --since " + since))
+		b.followAdvice(b.run("undo consul/app/ --since " + since))
 		b.want("app/a=1:1 app/b=1:2 app/stale=1:3")
 
 		since = b.now()
 		b.write("app/a")
 		b.move(false)
-		followAdvice(b.run("undo consul/app/ --since " + since))
+		b.followAdvice(b.run("undo consul/app/ --since " + since))
 		b.want("app/a=1:1 app/b=1:2 app/stale=1:3")
 
 		// This move replaces the frozen copy.
@@ -67,6 +59,98 @@ func TestUndoAcrossMoveOfConsulPrefix(t *testing.T) {
 		for _, command := range []string{"undo config --since ", "keyspace rollback config --to ", "undo consul --since ", "undo config/b --since "} {
 			b.run(command + since)
 			b.want("app/a=1:1 app/b=3:5 app/new=3:6")
+		}
+	})
+}
+
+// followAdvice runs the export and the import that r names.
+func (b *consulBed) followAdvice(r result) {
+	b.t.Helper()
+	advice := regexp.MustCompile(`run: meshkv (export .*) > FILE && meshkv (import .*)`).FindStringSubmatch(r.stderr)
+	if advice == nil {
+		b.t.Fatalf("no advice in %s", r.stderr)
+	}
+	b.run(strings.Replace(advice[2], "FILE", writeFile(b.t, b.run(advice[1]).stdout), 1))
+}
+
+func TestAdviceAcrossMoveCoversOnlySelection(t *testing.T) {
+	for _, c := range []struct {
+		moves, keys string // the moves go over (e) or back (s), and the mistake is at the bar
+	}{{"|e", "consul/app/db/"}, {"|e", "config/db/"}, {"e|s", "consul/app/db/"}, {"e|se", "config/db/"}, {"|es", "consul/app/db/"}} {
+		t.Run(c.moves+" "+c.keys, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b, since := newConsulBed(t, bed, "host-1"), ""
+				b.write("app/db/=f:1 app/db/a=1:2 app/web=1:3 other=1:4")
+				for _, step := range c.moves {
+					if step != '|' {
+						b.move(step == 'e')
+						continue
+					}
+					since = b.now()
+					b.write("app/db/ app/db/a app/web=2:5 other=2:6")
+				}
+				b.followAdvice(b.run("undo " + c.keys + " --since " + since))
+				b.want("app/db/=f:1 app/db/a=1:2 app/web=2:5 other=2:6")
+			})
+		})
+	}
+}
+
+func TestUndoAdvisesClientThatCannotReadFences(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, newClient := newSecuredConsulBed(t, bed)
+		limited := newClient("--read consul/app/ --write consul/app/ --read config --write config")
+		limited.run("put consul/app/db/a 1")
+		limited.run("put consul/app/db/b 2")
+		since := admin.now()
+		limited.run("del consul/app/db/a")
+		admin.move(true)
+		admin.now()
+		limited.run("del config/db/b")
+
+		r := limited.run("undo consul/app/db/ --since " + since)
+		advice := regexp.MustCompile(`has moved to .* repeat the command as: meshkv (.*)`).FindStringSubmatch(r.stderr)
+		if advice == nil {
+			t.Fatalf("no advice in %s", r.stderr)
+		}
+		r = limited.run(advice[1])
+		limited.run("get config/db/b").expect(t, codeOK, "2")
+		limited.followAdvice(r)
+		limited.run("get config/db/a").expect(t, codeOK, "1")
+
+		newClient("--read consul/app/ --write consul/app/").run("undo consul/app/ --since "+since).expect(t, codeOK, "which this client cannot see")
+	})
+}
+
+// A key with a reserved name under the prefix would prevent the next move.
+func TestAdviceAcrossMoveOmitsPushes(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1")
+		b.move(true)
+		b.run("put config/~meshkv/files/site/push 1")
+		since := b.now()
+		b.write("app/a")
+		b.move(false)
+		b.followAdvice(b.run("undo consul/app/ --since " + since))
+		b.want("app/a=1:1")
+	})
+}
+
+func TestUndoOfConsulKeysIgnoresEarlierCopy(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1")
+		b.run("put config/stale 1")
+		since := b.now()
+		b.run("del config/stale")
+		b.now()
+		b.move(true)
+		for _, command := range []string{"undo consul/app/ --since ", "keyspace rollback consul --prefix app/ --to "} {
+			b.now()
+			b.write("app/a=2:2")
+			b.run(command + since)
+			b.want("app/a=1:1")
 		}
 	})
 }

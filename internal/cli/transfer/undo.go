@@ -75,29 +75,44 @@ func (o *UndoOptions) Address() string {
 func (t *Client) Undo(ctx context.Context, o UndoOptions, approve func(Plan) error) (plan Plan, err error) {
 	err = t.withPrefix(ctx, o.Keyspace, o.Prefix, func(c *bulk.Target) error {
 		defer t.ShowProgress("")
-		c, err := followPrefix(ctx, c, &o)
-		if err != nil {
-			return err
-		}
-		u := undoer{Target: c, since: o.Since, request: o.Request}
-		if plan, err = u.plan(ctx); errors.Is(err, errV04) && o.Request.Rollback {
-			plan, err = rollbackV04(ctx, c, o, approve)
-			return err
-		} else if err != nil {
-			return err
-		}
-		t.ShowProgress("")
-		if err := noteMovedPrefixes(ctx, c, &o, u.request.Fences); err != nil {
-			return err
-		}
-		plan.DryRun = o.DryRun
-		if err := approve(plan); err != nil || o.DryRun || plan.Put+plan.Deleted == 0 {
-			return err
-		}
-		plan, err = u.execute(ctx, plan)
+		plan, err = undoIn(ctx, c, o, approve)
 		return err
 	})
 	return plan, err
+}
+
+// undoIn is [Client.Undo] for the open keyspace named.
+func undoIn(ctx context.Context, named *bulk.Target, o UndoOptions, approve func(Plan) error) (Plan, error) {
+	c, mount, err := followPrefix(ctx, named, &o)
+	if err != nil {
+		return Plan{}, err
+	}
+	u := undoer{Target: c, since: o.Since, request: o.Request, bounded: o.Request.UntilMs != 0 || o.Request.UntilAgoMs != 0}
+	plan, err := u.plan(ctx)
+	if errors.Is(err, errV04) && o.Request.Rollback && c == named {
+		return rollbackV04(ctx, c, o, approve)
+	} else if err != nil {
+		return plan, err
+	}
+	c.Conn.ShowProgress("")
+	if err := u.checkMoves(ctx, &o, mount); err != nil {
+		return Plan{}, err
+	}
+	if c != named && u.movedMs != 0 { // the earlier changes of c were not those of Consul's keys
+		u.since.At = time.UnixMilli(u.movedMs)
+		if u.request.UntilMs != 0 {
+			u.request.UntilMs = max(u.request.UntilMs, u.movedMs)
+		}
+		if plan, err = u.plan(ctx); err != nil {
+			return plan, err
+		}
+		c.Conn.ShowProgress("")
+	}
+	plan.DryRun = o.DryRun
+	if err := approve(plan); err != nil || o.DryRun || plan.Put+plan.Deleted == 0 {
+		return plan, err
+	}
+	return u.execute(ctx, plan)
 }
 
 // An undoer is the state of one [Client.Undo].
@@ -105,7 +120,12 @@ type undoer struct {
 	*bulk.Target
 	since   client.Moment
 	request undo.Request
+	bounded bool          // the user has given the period an end
 	skew    time.Duration // of the clock of the node that has the history, rounded down
+
+	sparesMoves bool   // as in undo.Result
+	movedFrom   string // as in undo.Result
+	movedMs     int64  // as in undo.Result
 }
 
 func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (client.Past, error) {
@@ -138,7 +158,6 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 			return p, err
 		}
 	}
-	bounded := u.request.UntilMs != 0 || u.request.UntilAgoMs != 0
 	p = Plan{Result: Result{Name: u.Name()}, Differences: []KeyPlan{}, Prefix: u.Prefix, Strong: u.Strong != nil}
 	for page := (client.Past{}); p.Node == "" || page.Next != ""; {
 		if page, err = u.call(ctx, client.OpPlanUndo, page.Next); err != nil {
@@ -146,6 +165,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		}
 		if p.Node == "" {
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
+			u.sparesMoves, u.movedFrom, u.movedMs = page.Undo.SparesMoves, page.Undo.MovedFrom, page.Undo.MovedMs
 			p.To, p.Node, p.Planned = page.At.UTC(), page.Node, page.Now.UTC()
 		}
 		p.add(page)
@@ -153,7 +173,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		p.addRestores(page.Undo)
 		u.Conn.ShowProgress("reading the history: " + display.Keys(p.Put+p.Deleted) + " to restore")
 	}
-	if bounded {
+	if u.bounded {
 		p.Until = time.UnixMilli(u.request.UntilMs).UTC()
 	}
 	return p, nil

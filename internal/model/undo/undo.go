@@ -120,6 +120,13 @@ type Result struct {
 	Unreachable []string
 	// Unconfirmed is true if some replica has not acknowledged the writes in time.
 	Unconfirmed bool
+	// SparesMoves is true if the plan leaves alone what a move of a Consul prefix has written.
+	// Version 0.5 reverts those writes, and so deletes the only copies of the keys.
+	SparesMoves bool
+	// MovedFrom is "STRONG/PREFIX" if that Consul prefix has moved to the keyspace during the period.
+	// MovedMs is then the Unix time at which the last move ended.
+	MovedFrom string
+	MovedMs   int64
 }
 
 // A Key is what an undo does with one key.

@@ -66,6 +66,8 @@ type Keeper struct {
 	orphaned map[*undolog.Log]time.Time
 
 	heirs heirs
+
+	consulScans consulScans
 }
 
 // New returns a Keeper. Review must be called for each stored replica before Run.

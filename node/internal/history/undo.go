@@ -66,7 +66,7 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 		r.Past, err = k.ask(ctx, o.Node, r.call)
 		return err
 	}
-	u := &undoer{reader: r, keeper: k, result: undo.Result{Request: *o.Undo}, sinceMs: r.start.AtMs}
+	u := &undoer{reader: r, keeper: k, result: undo.Result{Request: *o.Undo, SparesMoves: true}, sinceMs: r.start.AtMs}
 	u.request, r.Undo = &u.result.Request, &u.result
 	defer u.closeLarge()
 	if u.request.Rollback {
@@ -100,6 +100,9 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 		u.endLarge()
 	}
 	u.list(writes)
+	if err == nil {
+		u.parkConsul()
+	}
 	return err
 }
 

@@ -2,7 +2,7 @@ package history
 
 import (
 	"context"
-	"math"
+	"maps"
 	"slices"
 	"strings"
 
@@ -18,15 +18,12 @@ import (
 // keeps the undo from reverting a move, and reverts the flags of the keys with their values. The
 // zero value does nothing.
 type consulUndo struct {
-	moves  []period // in which a move was writing
-	spared bool     // a move has made a selected change of the current key
+	scan   *consulScan // nil if the keyspace has never served a prefix
+	spared bool        // a move has made a selected change of the current key
 	// fields maps the fields of consulmount.FlagsKey to the keys of the page whose flags are reverted.
 	// It is nil if there are no flags to revert, or if the undo covers that map like any other key.
 	fields map[string]flaggedKey
 }
-
-// A period includes both of its ends.
-type period struct{ fromMs, toMs int64 }
 
 // A flaggedKey is a key with a selected change, which is reverted or has not changed the value.
 type flaggedKey struct {
@@ -47,37 +44,19 @@ func (u *undoer) openConsul(ctx context.Context) error {
 	if !coversFlags && !u.request.Write.Deletes { // the second pass sees the deleted keys again
 		u.consul.fields = make(map[string]flaggedKey)
 	}
-	// A move fills this map before its first write, and empties it after its last.
-	return u.walkKey(ctx, consulmount.CopiesKey, func(t *undolog.Timeline) {
-		fields, endMs := len(t.Cells()), int64(math.MaxInt64)
-		for s, ok := t.Back(); ok; s, ok = t.Back() {
-			if fields == 0 {
-				endMs = s.AtMs
-			}
-			fields += len(s.Removed) - len(s.Added)
-			if fields == 0 {
-				u.consul.moves = append(u.consul.moves, period{s.AtMs, endMs})
-			}
-		}
-		if fields != 0 {
-			u.consul.moves = append(u.consul.moves, period{0, endMs})
-		}
-	})
-}
-
-// walkKey passes the timeline of one key to visit, unless the key neither exists nor has changed.
-func (u *undoer) walkKey(ctx context.Context, key string, visit func(*undolog.Timeline)) error {
-	q := undolog.Query{AtMs: u.query.AtMs, Prefix: key, Exact: true}
-	_, _, err := u.log.Keys(ctx, q, key, false, u.source, func(t *undolog.Timeline) (bool, error) {
-		visit(t)
-		return true, nil
-	})
-	return err
+	if u.consul.scan, err = u.scanConsul(ctx, mount); err != nil {
+		return err
+	}
+	if len(u.consul.scan.moves) > 0 && mount.Routes() {
+		u.result.MovedFrom = mount.Strong + "/" + mount.Prefix
+		u.result.MovedMs = min(u.consul.scan.moves[0].toMs, u.Now.UnixMilli())
+	}
+	return nil
 }
 
 // spares reports whether a move may have made the selected change s, and remembers that for note.
 func (c *consulUndo) spares(s *undolog.Step) bool {
-	byMove := slices.ContainsFunc(c.moves, func(p period) bool { return p.fromMs <= s.AtMs && s.AtMs <= p.toMs })
+	byMove := c.scan != nil && slices.ContainsFunc(c.scan.moves, func(p period) bool { return p.fromMs <= s.AtMs && s.AtMs <= p.toMs })
 	c.spared = c.spared || byMove
 	return byMove
 }
@@ -100,39 +79,31 @@ func (u *undoer) planFlags(ctx context.Context) error {
 	if len(u.consul.fields) == 0 {
 		return nil
 	}
-	return u.walkKey(ctx, consulmount.FlagsKey, func(t *undolog.Timeline) {
-		dots := make(map[crdt.Dot]bool)
-		ofPage := func(cells []*crdt.Cell) (own []*crdt.Cell) {
-			for _, c := range cells {
-				if _, ok := u.consul.keyOf(c); ok {
-					own, dots[c.Dot] = append(own, c), true
-				}
+	if err := u.scanFlags(ctx); err != nil {
+		return err
+	}
+	live, steps := u.consul.scan.takeFlags(maps.Keys(u.consul.fields))
+	if len(steps) == 0 {
+		return nil
+	}
+	var k plannedKey
+	k.Key, k.Owner, k.WantOwner = consulmount.FlagsKey, managed.ConsulFlags, managed.ConsulFlags
+	k.Plan = revert.Key(live, func(yield func(revert.Step) bool) {
+		for _, s := range steps {
+			if !yield(revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), ByUndo: isUndo(s.Author.Client), Removed: s.Removed, Added: s.Added}) {
+				return
 			}
-			return own
 		}
-		var k plannedKey
-		k.Key, k.Owner, k.WantOwner = t.Key, managed.ConsulFlags, managed.ConsulFlags
-		k.Plan = revert.Key(ofPage(t.Cells()), func(yield func(revert.Step) bool) {
-			for s, ok := t.Back(); ok && s.AtMs >= u.sinceMs; s, ok = t.Back() {
-				s.Removed = ofPage(s.Removed)
-				s.Added = slices.DeleteFunc(s.Added, func(d crdt.Dot) bool { return !dots[d] })
-				step := revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), ByUndo: isUndo(s.Author.Client), Removed: s.Removed, Added: s.Added}
-				if len(s.Removed)+len(s.Added) > 0 && !yield(step) {
-					return
-				}
-			}
-		}, u.Now.UnixMilli())
-		if k.Action != "" {
-			u.keys = slices.Insert(u.keys, 0, k)
-		}
-	})
+	}, u.Now.UnixMilli())
+	if k.Action != "" {
+		u.keys = slices.Insert(u.keys, 0, k)
+	}
+	return nil
 }
 
 // keyOf returns the key of the page whose flags a cell of the map holds.
 func (c *consulUndo) keyOf(cell *crdt.Cell) (k flaggedKey, ok bool) {
-	if path := crdt.FieldsOf(cell.Path); len(path) == 1 {
-		k, ok = c.fields[path[0]]
-	}
+	k, ok = c.fields[fieldOf(cell)]
 	return k, ok
 }
 

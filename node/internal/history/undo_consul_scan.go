@@ -1,0 +1,216 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// At most maxConsulScans scans wait for their next page, each for consulScanTimeout.
+const (
+	maxConsulScans    = 4
+	consulScanTimeout = time.Minute
+)
+
+// A consulScan holds what all pages of an undo need to know about a Consul prefix. Reading that takes
+// a scan of the whole period, so it is done once for each pass over the keys. The node keeps the
+// result, because a client of version 0.5 would drop it from the request.
+type consulScan struct {
+	mount consulmount.Mount // when moves was read
+	moves []period          // in which a move was writing, newest first
+	// flags holds the fields of consulmount.FlagsKey that have changed, and that no page has taken yet.
+	// It is nil until a page needs it.
+	flags map[string]*flagsField
+}
+
+// A period includes both of its ends.
+type period struct{ fromMs, toMs int64 }
+
+// A flagsField is the timeline of one key's flags.
+type flagsField struct {
+	live    []*crdt.Cell
+	changes []flagsChange
+}
+
+// A flagsChange is a cell of a field that a step has removed, or else the dot of one that it has added.
+type flagsChange struct {
+	age     int           // the number of later steps
+	step    *undolog.Step // without its cells
+	removed *crdt.Cell
+	added   crdt.Dot
+}
+
+// A consulScanID names the page with which a scan can continue.
+type consulScanID struct {
+	log   *undolog.Log
+	query undolog.Query
+	write undo.Write
+	next  string
+}
+
+// consulScans holds the scans that wait for their next page. The zero value is ready to use.
+type consulScans struct {
+	mu   sync.Mutex
+	idle map[consulScanID]idleConsulScan
+}
+
+type idleConsulScan struct {
+	scan   *consulScan
+	expiry *time.Timer
+}
+
+// take removes and returns the scan with the given ID, or returns nil.
+func (ss *consulScans) take(id consulScanID) *consulScan {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	idle, ok := ss.idle[id]
+	if ok {
+		idle.expiry.Stop()
+		delete(ss.idle, id)
+	}
+	return idle.scan
+}
+
+// park keeps s for the page id, if there is room.
+func (ss *consulScans) park(id consulScanID, s *consulScan) {
+	ss.take(id)
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	if ss.idle == nil {
+		ss.idle = make(map[consulScanID]idleConsulScan)
+	}
+	if len(ss.idle) < maxConsulScans {
+		ss.idle[id] = idleConsulScan{s, time.AfterFunc(consulScanTimeout, func() { ss.take(id) })}
+	}
+}
+
+func (u *undoer) consulScanID(next string) consulScanID {
+	query := undolog.Query{AtMs: u.sinceMs, Prefix: u.query.Prefix}
+	return consulScanID{u.log, query, undo.Write{ID: u.request.Write.ID, Deletes: u.request.Write.Deletes}, next}
+}
+
+// parkConsul keeps the page's scan for the next page, if there is one.
+func (u *undoer) parkConsul() {
+	if u.consul.scan != nil && u.Next != "" {
+		u.keeper.consulScans.park(u.consulScanID(u.Next), u.consul.scan)
+	}
+}
+
+// scanConsul returns the scan of the previous page. It starts a new one if a move may have begun since.
+func (u *undoer) scanConsul(ctx context.Context, mount consulmount.Mount) (*consulScan, error) {
+	s := u.keeper.consulScans.take(u.consulScanID(u.call.Past.Cursor))
+	if s != nil && s.mount == mount && len(u.source.Cells(consulmount.CopiesKey)) == 0 {
+		return s, nil
+	}
+	s = &consulScan{mount: mount}
+	// A move fills this map before its first write, and empties it after its last.
+	return s, u.walkKey(ctx, consulmount.CopiesKey, func(t *undolog.Timeline) {
+		fields, endMs := len(t.Live), int64(math.MaxInt64)
+		for step, ok := t.Back(); ok; step, ok = t.Back() {
+			if fields == 0 {
+				endMs = step.AtMs
+			}
+			fields += len(step.Removed) - len(step.Added)
+			if fields == 0 {
+				s.moves = append(s.moves, period{step.AtMs, endMs})
+			}
+		}
+		if fields != 0 {
+			s.moves = append(s.moves, period{0, endMs})
+		}
+	})
+}
+
+// scanFlags sets the flags of the page's scan, unless an earlier page has done that.
+func (u *undoer) scanFlags(ctx context.Context) error {
+	if u.consul.scan.flags != nil {
+		return nil
+	}
+	flags := make(map[string]*flagsField)
+	u.consul.scan.flags = flags
+	note := func(field string, c flagsChange) {
+		if flags[field] == nil {
+			flags[field] = new(flagsField)
+		}
+		flags[field].changes = append(flags[field].changes, c)
+	}
+	return u.walkKey(ctx, consulmount.FlagsKey, func(t *undolog.Timeline) {
+		if _, changed := t.Peek(); !changed {
+			return
+		}
+		fields := make(map[crdt.Dot]string, len(t.Live))
+		for _, c := range t.Live {
+			fields[c.Dot] = fieldOf(c)
+		}
+		for age := 0; ; age++ {
+			s, ok := t.Back()
+			if !ok || s.AtMs < u.sinceMs {
+				break
+			}
+			for _, c := range s.Removed {
+				fields[c.Dot] = fieldOf(c)
+				note(fields[c.Dot], flagsChange{age: age, step: &s, removed: c})
+			}
+			for _, dot := range s.Added {
+				note(fields[dot], flagsChange{age: age, step: &s, added: dot})
+			}
+			s.Removed, s.Added = nil, nil
+		}
+		for _, c := range t.Live {
+			if f := flags[fields[c.Dot]]; f != nil {
+				f.live = append(f.live, c)
+			}
+		}
+	})
+}
+
+// takeFlags removes the given fields from s, and returns the timeline of a map that has only those.
+func (s *consulScan) takeFlags(fields iter.Seq[string]) (live []*crdt.Cell, steps []undolog.Step) {
+	var changes []flagsChange
+	for _, name := range slices.Sorted(fields) {
+		if f := s.flags[name]; f != nil {
+			live, changes = append(live, f.live...), append(changes, f.changes...)
+			delete(s.flags, name)
+		}
+	}
+	slices.SortStableFunc(changes, func(a, b flagsChange) int { return cmp.Compare(a.age, b.age) })
+	for i, c := range changes {
+		if i == 0 || c.age != changes[i-1].age {
+			steps = append(steps, *c.step)
+		}
+		step := &steps[len(steps)-1]
+		if c.removed != nil {
+			step.Removed = append(step.Removed, c.removed)
+		} else {
+			step.Added = append(step.Added, c.added)
+		}
+	}
+	return live, steps
+}
+
+// fieldOf returns the field of consulmount.FlagsKey that a cell holds, or "".
+func fieldOf(c *crdt.Cell) string {
+	if path := crdt.FieldsOf(c.Path); len(path) == 1 {
+		return path[0]
+	}
+	return ""
+}
+
+// walkKey passes the timeline of one key to visit, unless the key neither exists nor has changed.
+func (u *undoer) walkKey(ctx context.Context, key string, visit func(*undolog.Timeline)) error {
+	q := undolog.Query{AtMs: u.query.AtMs, Prefix: key, Exact: true}
+	_, _, err := u.log.Keys(ctx, q, key, false, u.source, func(t *undolog.Timeline) (bool, error) {
+		visit(t)
+		return true, nil
+	})
+	return err
+}
