@@ -42,6 +42,10 @@ type savePoint struct {
 	snapshot
 	time    string
 	movedTo string // the keyspace that had the keys of movedFeature
+	// leftover holds the values that an earlier move had left in configSpace, if movedTo is stateSpace.
+	leftover map[*operator.Register]string
+	// carried holds the values that the moves since then have copied.
+	carried map[*operator.Register]operator.Values
 }
 
 // A mistake is a bad change that has not been repaired.
@@ -79,6 +83,9 @@ func (r *faultRun) save(s operator.Step) (skipped string) {
 		export := r.succeed(at, "export", keyspace, fmt.Sprint("--partial=", r.exportIsPartial(keyspace)))
 		r.writeFile(r.exportFile(keyspace), export.stdout)
 	}
+	if r.saved.movedTo == stateSpace {
+		r.saved.leftover = r.readLeftover()
+	}
 	return ""
 }
 
@@ -98,9 +105,6 @@ func (r *faultRun) scope(s operator.Step, whole bool) (features []*feature, pref
 // An effect returns the values that a command may leave in a key whose value is now.
 type effect func(f *feature, model *operator.Register, now string) operator.Values
 
-// skipsMovedPrefix matches the warning of a command whose source lacks the keys of movedFeature.
-var skipsMovedPrefix = regexp.MustCompile(`warning: .*"` + movedPrefix + `".*meshkv import`)
-
 // rewrite adds a command to the models. If the command has failed, or has listed a key as
 // skipped, the key may also be unchanged.
 func (r *faultRun) rewrite(s operator.Step, features []*feature, res result, e effect) {
@@ -112,7 +116,6 @@ func (r *faultRun) rewrite(s operator.Step, features []*feature, res result, e e
 				name = "files rollback"
 			}
 			listed := regexp.MustCompile(`skip.*` + name).MatchString(res.stdout + res.stderr)
-			listed = listed || f.name == movedFeature && skipsMovedPrefix.MatchString(res.stderr)
 			model.Rewrite(func(now string) operator.Values {
 				if listed || res.code != codeOK {
 					return e(f, model, now).With(now)
@@ -193,9 +196,6 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	}
 	moved := r.feature(movedFeature)
 	movedOver := moved != nil && r.saved != nil && r.saved.movedTo == stateSpace && moved.keyspace == configSpace
-	if movedOver && subject.keyspace == configSpace && s.Procedure != operator.Undo {
-		r.saved = nil // it has what an earlier move has left in that keyspace, which no model describes
-	}
 	if r.saved == nil {
 		r.save(s)
 		r.mistake = nil
@@ -215,6 +215,9 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	}
 	p := policy{overwrites: true, deletes: true}
 	e := func(f *feature, model *operator.Register, now string) operator.Values {
+		if f == moved && movedOver && keyspace == configSpace && !usesHistory {
+			return p.apply(f, now, saved.inConfig(model, p))
+		}
 		return p.apply(f, now, saved.of(model).Visible())
 	}
 	var res result
@@ -241,6 +244,10 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	}
 	if res.code != codeError || !r.historyAtRisk { // the manual allows a gap in the history
 		r.require(res)
+	}
+	if slices.Contains(features, moved) {
+		r.rewriteMoved(s, at, res, e)
+		features = slices.DeleteFunc(features, func(f *feature) bool { return f == moved })
 	}
 	r.rewrite(s, features, res, e)
 	r.saved, r.mistake = nil, nil // a restore starts a new history
@@ -287,7 +294,11 @@ func (r *faultRun) restoreCluster(s operator.Step) (skipped string) {
 		if !s.Has(operator.InPlace) {
 			now = operator.Absent
 		}
-		return policy{overwrites: true, deletes: true, fromBackup: true}.apply(f, now, r.saved.of(model).Visible())
+		p := policy{overwrites: true, deletes: true, fromBackup: true}
+		if f.name == movedFeature && f.keyspace == configSpace && r.saved.movedTo == stateSpace {
+			return p.apply(f, now, r.saved.inConfig(model, p))
+		}
+		return p.apply(f, now, r.saved.of(model).Visible())
 	})
 	r.saved, r.mistake = nil, nil
 	return ""

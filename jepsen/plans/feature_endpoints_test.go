@@ -215,6 +215,9 @@ func (r *faultRun) movePrefix(s operator.Step) (skipped string) {
 func (r *faultRun) finishMove(at *managedNode, prefix string) {
 	f := r.feature(movedFeature)
 	f.inScope = true
+	if r.saved != nil {
+		r.saved.noteMove(f)
+	}
 	if prefix == movedPrefix {
 		f.locate(configSpace)
 	} else {
