@@ -27,7 +27,7 @@ func (u Undo) Revert(ctx context.Context, edits []*revert.Edit, override bool) (
 				err = k.checkSize(c.Value)
 			}
 			if err != nil {
-				return nil, fmt.Errorf("restore key %.100q: %w", e.Key, err)
+				return nil, fmt.Errorf("restore key %.100q: %w; to restore it anyway, run 'meshkv keyspace freeze %s', repeat the command, and thaw the keyspace", e.Key, err, k.name)
 			}
 		}
 	}

@@ -94,7 +94,7 @@ func (a *app) printStrongHistory(ctx context.Context, s client.Strong, key strin
 				return nil
 			case errors.Is(err, client.ErrNotFound):
 				return &usererr.Error{
-					Text:  fmt.Sprintf("history: the key does not exist; if it was deleted, pass --revision with a revision at which it existed: %v", client.ErrNotFound),
+					Text:  fmt.Sprintf("history: the key does not exist; if it was deleted, pass --since 1h, or --revision with a revision at which it existed: %v", client.ErrNotFound),
 					Cause: client.ErrNotFound,
 				}
 			case err != nil:
