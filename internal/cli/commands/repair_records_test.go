@@ -115,3 +115,37 @@ func TestRepairsKeepPushes(t *testing.T) {
 		})
 	}
 }
+
+// A node that has restarted knows little of a member that is down, but that member may have writes.
+func TestRepairsNameMemberThatIsDownSinceRestart(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		server, agent := shell{bed, all[0]}, shell{bed, all[1]}
+		bed.cluster.CreateStrong("consul", 1)
+		since := pause()
+		server.do("put ks/a 1", "keyspace set config --consul-prefix app/")
+		nodetest.Settle(10 * time.Second)
+		server.m.Stop()
+		agent.do("put ks/late 1", "put config/late 1")
+		agent.m.Stop()
+		server.m.Start()
+		nodetest.Settle(time.Second) // the agent is still suspect
+		server.expect("undo ks --dry-run --since "+since, codeOK, "unreachable: a1")
+		server.do("keyspace rm ks")
+		server.expect("keyspace restore ks", codeOK, "a1 may have writes")
+		server.expect("keyspace set config --consul-prefix none", codeUnavailable, "a1")
+	})
+}
+
+// An earlier value may violate the present schema. The error names the remedy.
+func TestUndoOfValueThatPredatesSchema(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("put ks/legacy text", "keyspace set ks --schema "+writeFile(t, `{"type":"object"}`))
+		undo := "undo ks --since " + pause()
+		s.do("del ks/legacy")
+		s.expect(undo, codeUsage, "meshkv keyspace freeze ks")
+		s.do("keyspace freeze ks", undo, "keyspace thaw ks")
+		s.values("legacy=text")
+	})
+}

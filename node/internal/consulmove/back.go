@@ -184,7 +184,7 @@ func (m *move) askReplicas(ctx context.Context) (infos []client.KeyspaceInfo, er
 	}
 	infos = append(infos, known)
 	names := slices.Clone(known.Members)
-	for _, holder := range m.Directory.Holders(m.mount.Keyspace) { // known.Members omits the failed ones
+	for _, holder := range m.Directory.View().PossibleHolders(m.mount.Keyspace) { // known.Members omits the failed ones
 		names = append(names, holder.Name)
 	}
 	slices.Sort(names)

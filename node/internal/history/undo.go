@@ -291,8 +291,8 @@ func (u *undoer) list(executed bool) {
 		}
 	}
 	if u.space == nil {
-		for _, m := range u.keeper.cfg.Directory.Holders(u.call.Keyspace) {
-			if !m.Alive() {
+		for _, m := range u.keeper.cfg.Directory.View().PossibleHolders(u.call.Keyspace) {
+			if !m.Healthy() {
 				u.result.Unreachable = append(u.result.Unreachable, m.Name)
 			}
 		}

@@ -222,6 +222,20 @@ func (v *View) ConfiguredHolders(name string) []*Member {
 	return v.others(func(m *Member) bool { return m.Holds(name) })
 }
 
+// PossibleHolders returns the other members that may have writes to an eventual keyspace which this node
+// lacks. Unlike ConfiguredHolders, it includes a member that has been down since this node's start, of which
+// only a directory entry is known, and a member whose keyspaces are unknown.
+func (v *View) PossibleHolders(name string) (members []*Member) {
+	for _, m := range v.All {
+		registered := slices.ContainsFunc(m.entries, func(e entry) bool { return !e.closed })
+		known := m.Belongs() || registered && !m.Left()
+		if !m.Self && known && m.MayHold(name) {
+			members = append(members, m)
+		}
+	}
+	return members
+}
+
 // RaftHolders returns the other members with a Raft replica of a keyspace, including failed ones.
 func (v *View) RaftHolders(name string) (holders []*Member) {
 	for _, server := range v.placement[name] {

@@ -110,8 +110,8 @@ func (k *Keeper) Inspect(ctx context.Context, c *client.Call, fromPeer bool) (al
 		all.Files = append(all.Files, theirs.Files...)
 		all.Pending = append(all.Pending, theirs.Pending...)
 	}
-	for _, m := range k.cfg.Directory.View().ConfiguredHolders(g.Name) {
-		tooOld := m.Alive() && m.Level < protocol.Erasures
+	for _, m := range k.cfg.Directory.View().PossibleHolders(g.Name) {
+		tooOld := m.Healthy() && m.Level < protocol.Erasures
 		if eventual && !answered[m.Name] && !tooOld {
 			all.Unreached = append(all.Unreached, m.Name)
 		}
