@@ -79,6 +79,7 @@ func (r *faultRun) rewriteMoved(s operator.Step, at *managedNode, res result, e 
 		r.rewrite(s, features, res, func(f *feature, model *operator.Register, now string) operator.Values {
 			return e(f, model, now).With(now, saved.leftover[model]).With(saved.carried[model]...)
 		})
+		r.verifyUnlessFaulty() // or else the model would let the import have no effect
 		if s.Procedure == operator.Undo {
 			earlier = r.mistake.before
 		}

@@ -245,11 +245,10 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	if res.code != codeError || !r.historyAtRisk { // the manual allows a gap in the history
 		r.require(res)
 	}
+	r.rewrite(s, slices.DeleteFunc(slices.Clone(features), func(f *feature) bool { return f == moved }), res, e)
 	if slices.Contains(features, moved) {
 		r.rewriteMoved(s, at, res, e)
-		features = slices.DeleteFunc(features, func(f *feature) bool { return f == moved })
 	}
-	r.rewrite(s, features, res, e)
 	r.saved, r.mistake = nil, nil // a restore starts a new history
 	return ""
 }

@@ -40,6 +40,7 @@ var fixedPlans = map[string]string{
 	"a restore after a prefix has moved":  "open servers=1 agents=1 workloads=consul-prefix backup move-prefix restore-keys/consul-prefix+missing",
 	"a backup of a stale copy":            "open servers=1 agents=1 workloads=consul-prefix move-prefix backup move-prefix restore-keys/consul-prefix+exact",
 	"an undo across a move":               "open servers=1 agents=1 workloads=consul-prefix backup mistake/consul-prefix move-prefix undo/consul-prefix",
+	"an undo across an empty move":        "open servers=1 agents=1 workloads=consul-prefix move-prefix backup mistake/consul-prefix move-prefix undo/consul-prefix",
 	"a rollback across a move":            "open servers=1 agents=1 workloads=consul-prefix move-prefix backup mistake/consul-prefix move-prefix rollback/consul-prefix",
 	"an import after a move back":         "open servers=1 agents=1 workloads=consul-prefix backup move-prefix import/consul-prefix+exact",
 	"the flags of a moved Consul prefix":  "open servers=1 agents=1 workloads=consul-prefix undo/consul-prefix+overwrite",

@@ -63,10 +63,7 @@ func (m *move) copyOver(ctx context.Context) error {
 	if err := m.Registry.PutLink(ctx, system.LinkOf(m.mount)); err != nil { // an abandoned move publishes no mount
 		return err
 	}
-	if len(changes) > 0 {
-		changes = slices.Insert(changes, 0, consulmount.MarkMove())
-	}
-	written, err := m.replicate(ctx, changes)
+	written, err := m.replicate(ctx, slices.Insert(changes, 0, consulmount.MarkMove()))
 	if err != nil {
 		return err
 	}
