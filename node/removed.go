@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -39,6 +40,16 @@ func (n *Node) newRemoved() *removed.Keeper {
 			r := n.replicas.Get(id.Name)
 			return r != nil && r.ID == id
 		},
+		Live: func(g system.Generation) (v *machine.View, members []string) {
+			e, _ := n.strong.Entry(g.Name)
+			for _, m := range e.Keyspace.Members {
+				members = append(members, m.Server)
+			}
+			if r, e := n.strong.Replica(g.Name); r != nil && e.Keyspace.Gen == g.Number {
+				v = r.View()
+			}
+			return v, members
+		},
 		Secured: n.Secured,
 		Leaving: n.end.draining.Load,
 		Now:     n.cfg.now,
@@ -61,15 +72,16 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 	var seen *crdt.Clock
 	if entry, _ := n.strong.Entry(base); n.strong.Exists(base) && !eventual {
 		if n.strong.Host() == nil { // the server that gets the call knows the period
-			return n.admin.Remove(ctx, base)
+			err := n.admin.Remove(ctx, base)
+			if err == nil {
+				n.removed.AwaitRecord(ctx, system.Generation{Name: base, Mode: client.ModeStrong, Number: entry.Keyspace.Gen})
+			}
+			return err
 		}
 		k := &entry.Keyspace
 		rm.Mode, rm.Generation, rm.Voters, rm.OwnLog = client.ModeStrong, k.Gen, k.Voters, k.Log == ""
 		if r, _ := n.strong.Replica(base); r != nil {
 			rm.Writes = uint64(r.Status().Revision)
-			if err := n.removed.ReserveEarly(system.GenerationOf(&rm), r.View()); err != nil {
-				return err
-			}
 		}
 		id, _ := n.history.StrongID(base)
 		rm.Settings, _ = n.registry.Settings(context.WithoutCancel(ctx), id) // fails only if the context is done
@@ -102,21 +114,28 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 			return err
 		}
 	}
+	if g.Mode == client.ModeStrong {
+		if err := n.removed.NoteHidden(g, period); err != nil {
+			return err
+		}
+	}
 	durable := n.writer != nil && g.Mode == client.ModeStrong // an eventual removal follows the record in the same log
 	if err := n.registry.PutRemoval(ctx, &rm, durable); err != nil {
 		return err
-	}
-	if g.Mode == client.ModeStrong { // an eventual keyspace that this one has hidden is not a stub
-		n.removed.MarkDeliberate(base, client.ModeEventual)
 	}
 	return n.remove(ctx, g) // if this fails, RemovedKeyspaces ignores the record
 }
 
 func (n *Node) remove(ctx context.Context, g system.Generation) error {
-	if g.Mode == client.ModeStrong {
-		return n.admin.Remove(ctx, g.Name)
+	if g.Mode != client.ModeStrong {
+		return n.replicas.Remove(g.Name)
 	}
-	return n.replicas.Remove(g.Name)
+	if n.strong.Host() != nil { // otherwise the server that gets the call does this
+		if err := n.removed.ReserveEarly(ctx, g); err != nil {
+			return err
+		}
+	}
+	return n.admin.Remove(ctx, g.Name)
 }
 
 // isRemoved reports whether this node knows that a keyspace has been removed.

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -19,4 +20,29 @@ func RemoveUpToDrop(n *Node, name string, f func()) (err error) {
 		f()
 	})
 	return err
+}
+
+// RemoveAsVersion05 removes a strong keyspace, and writes only the record that version 0.5 writes.
+func RemoveAsVersion05(ctx context.Context, n *Node, name string) error {
+	e, _ := n.strong.Entry(name)
+	rm := client.RemovedKeyspace{Name: name, Mode: client.ModeStrong, Generation: e.Keyspace.Gen, At: time.Now(), Until: time.Now().Add(time.Hour)}
+	return errors.Join(n.registry.PutRemoval(ctx, &rm, true), n.admin.Remove(ctx, name))
+}
+
+// TakeRemoved offers n a file of the removal rm, as the given node would, after recording that removal.
+func TakeRemoved(ctx context.Context, n *Node, rm client.RemovedKeyspace, from string, writes uint64) error {
+	if err := n.registry.PutRemoval(ctx, &rm, false); err != nil {
+		return err
+	}
+	offer := fmt.Sprintf(`{"name":%q,"mode":%q,"generation":%d,"node":%q,"files":[{"writes":%d}]}`, rm.Name, rm.Mode, rm.Generation, from, writes)
+	return n.removed.Take(ctx, &client.Call{Past: &client.PastOptions{Cursor: offer}})
+}
+
+// KnowsReservations reports whether n has a record of what a removed keyspace's sessions held, from a
+// source with the given prefix.
+func KnowsReservations(ctx context.Context, n *Node, generation, source string) bool {
+	for range n.replicas.Get(holdings.Catalog).Keyspace.List(ctx, holdings.Catalog+"/removal-reserved/"+generation+"/"+source, nil) {
+		return true
+	}
+	return false
 }

@@ -2,7 +2,9 @@ package node_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -80,8 +82,114 @@ func TestLocksOfRemovedKeyspaceStayReserved(t *testing.T) {
 				if err := held.Unlock(ctx); err != nil {
 					t.Fatal(err)
 				}
+				nodetest.Settle(2 * time.Second) // the session of a reserved block lasts whole seconds
 				check("held", true)
 			})
 		})
 	}
+}
+
+func TestEveryRemovalReservesEarly(t *testing.T) {
+	for _, way := range []string{"remove", "erase"} {
+		for i := range 2 { // only one of the servers is a voter
+			t.Run(fmt.Sprint(way, " at server ", i), func(t *testing.T) {
+				t.Parallel()
+				nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+					ctx, all := t.Context(), cluster.Form(nodetest.Shape{Servers: 3})
+					if err := all[0].Node.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "ks", Mode: client.StrongMode, Voters: 1, OwnLog: true}); err != nil {
+						t.Fatal(err)
+					}
+					must(openStrong(t, all[0].Node, "ks").Lock(ctx, "held", nil))
+					voter := must(all[0].Node.StrongInfo(ctx, "ks")).Leader
+					at := all[(slices.IndexFunc(all, func(m *nodetest.Machine) bool { return m.Name() == voter })+i)%len(all)].Node
+					nodetest.Settle(time.Second)
+					if way == "erase" {
+						must(at.EraseKeyspace(ctx, "ks"))
+					} else {
+						mustRemove(t, at, "ks")
+					}
+					nodetest.Settle(time.Second)
+					if !node.KnowsReservations(ctx, at, "ks/strong/1", "before") {
+						t.Error("nothing was reserved before the removal")
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestReturningVoterReservesNothing(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, all := t.Context(), cluster.Form(nodetest.Shape{Servers: 3})
+		n := all[0].Node
+		cluster.CreateStrong("ks", 3)
+		must(n.ChangeSettings(ctx, "ks", client.SettingsChange{History: new("1m")}))
+		try := func() (bool, error) {
+			session := must(n.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallGrant, TTL: time.Minute.Milliseconds()})).Session
+			return lockKinds["native"](ctx, n, session, "held")
+		}
+		must(try())
+		nodetest.Settle(time.Second)
+		all[2].Stop()
+		nodetest.Settle(5 * time.Second)
+		mustRemove(t, n, "ks")
+		nodetest.Settle(2 * time.Minute)
+		all[2].Start()
+		nodetest.Settle(20 * time.Second)
+		cluster.CreateStrong("ks", 3)
+		if got, err := try(); !got {
+			t.Errorf("the lock of a session that expired long ago is reserved: %v", err)
+		}
+	})
+}
+
+func TestOnlyHeldBlocksStayReserved(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, n := t.Context(), cluster.Form(nodetest.Shape{Servers: 1})[0].Node
+		create := func() {
+			cluster.CreateStrong("ks", 1)
+			must(n.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallDefinePool, Name: "ids", First: 1, Last: 9}))
+		}
+		allocate := func(session client.SessionID, want uint64) {
+			t.Helper()
+			if r, err := n.StrongCall(within(t, time.Second), "ks", &client.StrongCall{Kind: client.CallAllocate, Name: "ids", Session: session}); r.First != want {
+				t.Errorf("got the block %d, %v; want %d", r.First, err, want)
+			}
+		}
+		create()
+		allocate(0, 1)
+		for i, ttl := range []time.Duration{time.Minute, time.Hour} {
+			allocate(must(n.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallGrant, TTL: ttl.Milliseconds()})).Session, uint64(2+i))
+		}
+		mustRemove(t, n, "ks")
+		create()
+		allocate(0, 1)
+		allocate(0, 4)
+		nodetest.Settle(65 * time.Second)
+		allocate(0, 2)
+		allocate(0, 5)
+		must(n.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallRelease, Name: "ids"}))
+		allocate(0, 3)
+	})
+}
+
+func TestReleaseOfReservationNeedsPermissionAndWakesWaiter(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, n := t.Context(), cluster.Form(nodetest.Shape{Servers: 1})[0].Node
+		cluster.CreateStrong("ks", 1)
+		session := must(n.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallGrant, TTL: time.Hour.Milliseconds()})).Session
+		must(lockKinds["native"](ctx, n, session, "held"))
+		mustRemove(t, n, "ks")
+		cluster.CreateStrong("ks", 1)
+		release := client.StrongCall{Kind: client.CallRelease, Name: "held", Client: "web"}
+		if _, err := n.StrongCall(ctx, "ks", &release); !errors.Is(err, client.ErrDenied) {
+			t.Errorf("got %v, want a denial", err)
+		}
+		release.Any = true
+		time.AfterFunc(time.Second, func() { must(n.StrongCall(ctx, "ks", &release)) })
+		must(openStrong(t, n, "ks").Lock(within(t, 4*time.Second), "held", nil))
+	})
 }

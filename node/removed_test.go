@@ -352,3 +352,105 @@ func TestLeaveRefusesToAbandonRemovedKeyspace(t *testing.T) {
 		}
 	})
 }
+
+func TestAgentOfSecuredClusterHandsOverRemovedKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, all := t.Context(), cluster.Form(nodetest.Shape{Servers: 1, Agents: 3, Secured: true})
+		server := all[0]
+		mustPut(t, open(t, all[1], "ks"), "a", "1", nil)
+		nodetest.AwaitConverged(t, "ks", all...)
+		server.Disk.SetFree(100 << 20)
+		mustRemove(t, all[1].Node, "ks")
+		nodetest.Settle(5 * time.Second)
+		if err := all[1].Node.Leave(ctx); err != nil {
+			t.Fatalf("another agent has a copy: %v", err)
+		}
+		server.Disk.SetFree(100 << 30)
+		for _, agent := range all[2:] {
+			if err := agent.Node.Leave(ctx); err != nil {
+				t.Fatal(err)
+			}
+		}
+		must(server.Node.RestoreKeyspace(ctx, "ks", nil))
+		awaitValue(t, open(t, server, "ks"), "a", "1")
+	})
+}
+
+func TestHandOverKeepsCopyUntilItHasBetterOne(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx, all := t.Context(), cluster.Form(nodetest.Shape{Agents: 2})
+		heir, other := all[0], all[1]
+		mustPut(t, open(t, heir, "ks"), "a", "1", nil)
+		nodetest.AwaitConverged(t, "ks", all...)
+		mustRemove(t, heir.Node, "ks")
+		nodetest.Settle(5 * time.Second)
+		rm := must(heir.Node.RemovedKeyspaces(ctx, "ks"))[0]
+		for _, bad := range []client.RemovedKeyspace{{Name: "../ks", Mode: rm.Mode}, {Name: "ks", Mode: "../eventual"}} {
+			bad.At, bad.Until = rm.At, rm.At.Add(time.Second)
+			if err := node.TakeRemoved(ctx, heir.Node, bad, other.Name(), 1); !errors.Is(err, client.ErrBadRequest) {
+				t.Errorf("taking %s, %s: got %v", bad.Name, bad.Mode, err)
+			}
+		}
+		nodetest.Settle(2 * time.Second) // until those records have expired
+		if err := node.TakeRemoved(ctx, heir.Node, rm, other.Name(), 100); err != nil {
+			t.Fatal(err)
+		}
+		other.Stop()
+		if err := node.TakeRemoved(within(t, time.Second), heir.Node, rm, other.Name(), 200); err == nil {
+			t.Error("took a copy from a node that is down")
+		}
+		if files := must(filepath.Glob(filepath.Join(heir.Disk.Dir, "removed", "*#0"))); len(files) != 1 || !strings.Contains(files[0], "#100#") {
+			t.Errorf("got the copies %v", files)
+		}
+		must(heir.Node.RestoreKeyspace(ctx, "ks", nil))
+	})
+}
+
+func TestHiddenKeyspaceIsNoStub(t *testing.T) {
+	for _, remover := range []string{"0.5", "current"} {
+		t.Run(remover, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				ctx, m := t.Context(), cluster.Form(nodetest.Shape{Servers: 1})[0]
+				mustPut(t, open(t, m, "ks"), "a", "stale", nil)
+				shadow := &client.Call{Op: client.OpStartEpoch, Keyspace: "ks", Spec: &client.KeyspaceSpec{Name: "ks", Mode: client.StrongMode}, Epoch: &client.EpochOptions{Shadow: true}}
+				must(node.CallerOf(m.Node).Call(ctx, shadow))
+				mustPut(t, open(t, m, "ks"), "a", "good", nil)
+				if remover == "current" {
+					mustRemove(t, m.Node, "ks")
+				} else if err := node.RemoveAsVersion05(ctx, m.Node, "ks"); err != nil {
+					t.Fatal(err)
+				}
+				if _, err := m.Node.RestoreKeyspace(ctx, "ks", &node.RestoreOptions{Wins: node.WinsMissing}); !errors.Is(err, client.ErrConflict) {
+					t.Errorf("got %v, want a refusal", err)
+				}
+			})
+		})
+	}
+}
+
+func TestHistoryOfRemovedKeyspaceExpiresAfterRestart(t *testing.T) {
+	forEachKind(t, nodetest.Shape{Servers: 1}, func(t *testing.T, all []*nodetest.Machine, _ bool) {
+		m, ks := all[0], open(t, all[0], "ks")
+		mustPut(t, ks, "key", erasedSecret, nil)
+		must(m.Node.ChangeSettings(t.Context(), "ks", client.SettingsChange{History: new("10m")}))
+		nodetest.Settle(5 * time.Second)
+		mustPut(t, ks, "key", "public", nil)
+		nodetest.Settle(8 * time.Minute)
+		mustRemove(t, m.Node, "ks")
+		nodetest.Settle(10 * time.Second)
+		m.Restart()
+		inHistory := func() bool {
+			return slices.ContainsFunc(filesWithSecret(m), func(path string) bool { return strings.Contains(path, "history/") })
+		}
+		if !inHistory() {
+			t.Fatal("the history lacks the old value")
+		}
+		nodetest.Settle(5 * time.Minute)
+		if inHistory() {
+			t.Error("the history has a value that is older than its period")
+		}
+	})
+}

@@ -1,9 +1,11 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -77,7 +79,7 @@ func (r *removedRestore) openCopy(ctx context.Context) error {
 	removed := r.removed
 	var err error = &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("restore: no node that answers has a copy of the removed keyspace %s; start the nodes that replicated it. "+
 		"A node keeps no copy if it runs version 0.4 or earlier, or is short of disk space", removed.Name)}
-	for _, source := range r.rankedCopies() {
+	for _, source := range slices.DeleteFunc(slices.Clone(removed.Copies), isSaving) {
 		if source.Writes < removed.Writes && !r.opts.AllowStale {
 			return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("restore: the best available copy of %s, at %s, lacks at least %s; start %s, or accept the loss with %s",
 				removed.Name, source.Node, display.Plural(int(removed.Writes-source.Writes), "write"), removed.Node, r.opts.Names.AllowStale)}
@@ -116,7 +118,7 @@ func (r *removedRestore) run(ctx context.Context) error {
 	if k.State == StateOccupied && r.opts.Wins == WinsPresent {
 		return nil
 	}
-	r.linkHistory(ctx)
+	defer r.linkHistory(ctx)
 	if r.removed.Mode == client.ModeEventual {
 		return r.addLateWrites(ctx, k)
 	}
@@ -125,7 +127,8 @@ func (r *removedRestore) run(ctx context.Context) error {
 	return err
 }
 
-// linkHistory makes the history from before the removal readable again. A failure is no reason to stop.
+// linkHistory makes the history from before the removal readable again, and tells an undo when the restore
+// has ended. A failure is no reason to stop.
 func (r *removedRestore) linkHistory(ctx context.Context) {
 	if r.opts.As != "" || r.opts.DryRun {
 		return
@@ -138,6 +141,11 @@ func (r *removedRestore) linkHistory(ctx context.Context) {
 
 // pathOf returns the MODE/GENERATION by which calls select a removal.
 func pathOf(r *client.RemovedKeyspace) string { return fmt.Sprintf("%s/%d", r.Mode, r.Generation) }
+
+// targetPath returns the MODE/GENERATION/TARGET by which calls select this restore.
+func (r *removedRestore) targetPath() string {
+	return pathOf(r.removed) + "/" + cmp.Or(r.opts.As, r.removed.Name)
+}
 
 // command returns the command that restores the same removal, with further flags.
 func (r *removedRestore) command(flags string) string {

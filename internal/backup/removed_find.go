@@ -90,7 +90,7 @@ func (r *removedRestore) choose(ctx context.Context, name string, all []client.R
 // inspect sets r.kept. A node of version 0.5 knows only the copies.
 func (r *removedRestore) inspect(ctx context.Context) error {
 	r.kept = original.Inventory{}
-	call := &client.Call{Op: client.OpInspectRemoved, Keyspace: r.removed.Name, Key: pathOf(r.removed)}
+	call := &client.Call{Op: client.OpInspectRemoved, Keyspace: r.removed.Name, Key: r.targetPath()}
 	text, err := reply.Document[[]byte](r.conn.Call(ctx, call))
 	if reply.IsUnknownOperation(err) {
 		return nil
@@ -112,20 +112,6 @@ func (r *removedRestore) noteOthers(all []client.RemovedKeyspace) {
 		r.conn.Notef("%s: this restores the keyspace that was removed at %s. Another one with this name was removed at %s; %s restores that",
 			other.Name, display.Timestamp(r.removed.At), display.Timestamp(other.At), restoreCommand(&other, ""))
 	}
-}
-
-// rankedCopies returns the complete copies, the best first. For late writes, that is the current one with
-// the fewest writes, because the earlier restore may not have had any others.
-func (r *removedRestore) rankedCopies() []client.RemovedCopy {
-	copies := slices.DeleteFunc(slices.Clone(r.removed.Copies), isSaving)
-	if r.opts.LateWrites {
-		stale := slices.IndexFunc(copies, func(c client.RemovedCopy) bool { return c.Writes < r.removed.Writes })
-		if stale < 0 {
-			stale = len(copies)
-		}
-		slices.Reverse(copies[:stale])
-	}
-	return copies
 }
 
 // input returns a file that a node keeps.

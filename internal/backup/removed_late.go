@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +22,9 @@ import (
 
 // A *late write* is a write to an eventual keyspace that some replica had, but the copy lacks.
 
-// addLateWrites merges the cells that all replicas have kept, and applies the difference from the copy to the
-// keys that still have the copy's value. That gives the same result during a restore and after it.
+// addLateWrites merges the cells that all replicas have kept, and applies the difference from the *baseline*
+// to the keys that still have the baseline's value. The baseline is the merge of the states whose writes the
+// target has already got, so no late write is applied twice.
 func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceReport) error {
 	t, err := r.conn.Open(ctx, r.name())
 	switch {
@@ -33,17 +35,50 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	case r.opts.LateWrites && (t.Absent || t.Strong != nil):
 		return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("%s has not been restored; run %s, which includes the late writes", t.Name(), r.command(""))}
 	}
-	replicas, closeFiles := r.openReplicas(ctx)
-	defer closeFiles()
-	if len(replicas) == 0 {
-		return ctx.Err()
+	base, ok := r.chooseBase()
+	if !ok {
+		r.warnOfAbsent(nil)
+		return nil
 	}
-	have, copied, merged := t.Contents(ctx), bulk.GroupByKey(r.part.Changes()), mergedKeys(replicas)
+	var absent []string
+	var replicas map[string]*original.Replica
+	if slices.ContainsFunc(r.cellFiles(), func(f original.File) bool { return f.Name.State() != base.Name.State() }) {
+		var closeFiles func()
+		replicas, absent, closeFiles = r.openReplicas(ctx, base)
+		defer closeFiles()
+	}
+	r.warnOfAbsent(absent)
+	var baseline, all []*original.Replica
+	states := []string{base.Name.State()} // the base is recorded first, because the others need it
+	for state, replica := range replicas {
+		all = append(all, replica)
+		if state == states[0] || r.opts.LateWrites && slices.Contains(r.kept.Merged, state) {
+			baseline = append(baseline, replica)
+		} else {
+			states = append(states, state)
+		}
+	}
+	if len(states) > 1 {
+		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), report)
+	}
+	if err != nil || r.opts.DryRun {
+		return err
+	}
+	for _, state := range states {
+		if _, err := r.conn.Call(ctx, &client.Call{Op: client.OpRecordCopy, Keyspace: r.removed.Name, Key: r.targetPath() + "/" + state}); err != nil {
+			return fmt.Errorf("record which writes are restored: %w; run %s", err, r.command(" --late-writes"))
+		}
+	}
+	return nil
+}
+
+func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], report *KeyspaceReport) error {
+	have := t.Contents(ctx)
 	if r.opts.DryRun && !r.opts.LateWrites {
-		have = copied
+		have = baseline
 	}
-	// The cursor has the copy's state of each key that has a late write.
-	next, stop := iter.Pull2(changedKeys(copied, merged))
+	// The cursor has the baseline's state of each key that has a late write.
+	next, stop := iter.Pull2(changedKeys(baseline, merged))
 	defer stop()
 	late, lateErr, more := next()
 	skips := t.SkipList(r.opts.DryRun)
@@ -64,7 +99,7 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 		}
 		return changed
 	}
-	err = errors.Join(m.Run(ctx, have, merged, r.part.Count.Keys), lateErr)
+	err := errors.Join(m.Run(ctx, have, merged, r.part.Count.Keys), lateErr)
 	report.addCounts(&m)
 	if n := m.Put + m.Deleted; n > 0 {
 		r.conn.Notef("%s: merged late writes to %s from other replicas", t.Name(), display.Keys(n))
@@ -72,9 +107,44 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	return err
 }
 
-// openReplicas fetches the files of cells, one for each state that a replica had. It returns none if they
-// can add nothing to the copy, and warns of the nodes whose writes stay missing.
-func (r *removedRestore) openReplicas(ctx context.Context) (replicas []*original.Replica, closeFiles func()) {
+// cellFiles returns the files of cells, first those with all cells, and of these first the most recent.
+func (r *removedRestore) cellFiles() []original.File {
+	files := slices.DeleteFunc(slices.Clone(r.kept.Files), func(f original.File) bool { return f.Name.State() == "" })
+	rank := func(f original.File) uint64 {
+		if !f.Name.Whole() {
+			return 0
+		}
+		return f.Writes + 1
+	}
+	slices.SortStableFunc(files, func(a, b original.File) int { return cmp.Compare(rank(b), rank(a)) })
+	return files
+}
+
+// chooseBase returns a file with all cells whose writes the target has got. If there is none, it warns.
+func (r *removedRestore) chooseBase() (original.File, bool) {
+	files, writes := r.cellFiles(), r.writes
+	whole := slices.DeleteFunc(slices.Clone(files), func(f original.File) bool { return !f.Name.Whole() || f.Saving })
+	if r.opts.LateWrites {
+		if i := slices.IndexFunc(whole, func(f original.File) bool { return slices.Contains(r.kept.Merged, f.Name.State()) }); i >= 0 {
+			return whole[i], true
+		}
+		// Version 0.5 records no restore. It has had at least the writes of the oldest current replica.
+		for _, f := range r.kept.Files {
+			if (f.Name == original.Copy || f.Name.Whole()) && !f.Saving && f.Writes >= r.removed.Writes {
+				writes = min(writes, f.Writes)
+			}
+		}
+	}
+	if i := slices.IndexFunc(whole, func(f original.File) bool { return f.Writes == writes }); i >= 0 {
+		return whole[i], true
+	}
+	r.warnOfUnmergeable(files, writes)
+	return original.File{}, false
+}
+
+// openReplicas fetches the files of cells, one for each state that a replica had. It returns none if it
+// cannot read base, and names the nodes whose files it omits.
+func (r *removedRestore) openReplicas(ctx context.Context, base original.File) (byState map[string]*original.Replica, absent []string, closeFiles func()) {
 	defer r.conn.ShowProgress("")
 	var open []*os.File
 	closeFiles = func() {
@@ -82,29 +152,17 @@ func (r *removedRestore) openReplicas(ctx context.Context) (replicas []*original
 			f.Close()
 		}
 	}
-	absent := slices.Concat(r.kept.Unreached, r.kept.Pending)
-	defer func() { r.warnOfAbsent(absent) }()
 
 	// Of the files with one state, one with all cells is needed at most, and late cells suffice otherwise.
-	files := slices.DeleteFunc(slices.Clone(r.kept.Files), func(f original.File) bool { return f.Name.State() == "" })
-	isBase := func(f original.File) bool { return f.Name.Whole() && f.Writes == r.writes && !f.Saving }
-	base := slices.IndexFunc(files, isBase)
-	if base < 0 {
-		r.warnOfUnmergeable(files)
-		return nil, closeFiles
-	}
-	baseState := files[base].Name.State()
-	if !slices.ContainsFunc(files, func(f original.File) bool { return f.Name.State() != baseState }) {
-		return nil, closeFiles
-	}
-	fetched := make(map[string]bool) // by state
-	stale := r.writes < r.removed.Writes
-	for _, f := range slices.Concat(files[base:], files[:base]) {
+	files, baseState := r.cellFiles(), base.Name.State()
+	byState = make(map[string]*original.Replica)
+	stale := true
+	for _, f := range files {
 		state := f.Name.State()
-		if fetched[state] || state == baseState && !f.Name.Whole() {
+		if byState[state] != nil || state == baseState && !f.Name.Whole() {
 			continue
 		}
-		if f.Saving || stale && !f.Name.Whole() { // late cells are relative to writes that a stale copy lacks
+		if f.Saving || stale && !f.Name.Whole() { // late cells are relative to writes that a stale replica lacks
 			absent = append(absent, f.Node)
 			continue
 		}
@@ -119,15 +177,18 @@ func (r *removedRestore) openReplicas(ctx context.Context) (replicas []*original
 			absent = append(absent, f.Node)
 			continue
 		}
-		replicas, fetched[state] = append(replicas, replica), true
+		byState[state] = replica
+		stale = stale && f.Writes < r.removed.Writes
 	}
-	if !fetched[baseState] {
-		return nil, closeFiles
+	if byState[baseState] == nil {
+		return nil, absent, closeFiles
 	}
-	return replicas, closeFiles
+	return byState, absent, closeFiles
 }
 
+// warnOfAbsent names the given nodes, and those that have not listed their files.
 func (r *removedRestore) warnOfAbsent(nodes []string) {
+	nodes = slices.Concat(nodes, r.kept.Unreached, r.kept.Pending)
 	if len(nodes) > 0 {
 		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s",
 			nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
@@ -135,10 +196,10 @@ func (r *removedRestore) warnOfAbsent(nodes []string) {
 }
 
 // warnOfUnmergeable names the nodes with files of cells, if the copy comes without its own.
-func (r *removedRestore) warnOfUnmergeable(files []original.File) {
+func (r *removedRestore) warnOfUnmergeable(files []original.File, writes uint64) {
 	var nodes []string
 	for _, f := range files {
-		if !f.Name.Whole() || f.Writes != r.writes {
+		if !f.Name.Whole() || f.Writes != writes {
 			nodes = append(nodes, f.Node)
 		}
 	}

@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -149,8 +152,10 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 	}
 	skips, left := t.SkipList(false), 0
 	defer skips.Close()
+	read := make(map[uint64]bool) // by fingerprint
 	movable := func(yield func(bulk.KeyState, error) bool) {
 		for k, err := range stub.Keys(ctx, 0) {
+			read[fingerprint(k)] = true
 			switch {
 			case err == nil && k.Unexportable == bulk.BoundToNode && len(k.Changes) == 0:
 				skips.Add(k.Key, "written since the removal, but ephemeral")
@@ -172,8 +177,48 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 	}
 	if _, err := r.conn.Call(ctx, &client.Call{Op: client.OpRemoveKeyspace, Keyspace: stubName}); err != nil {
 		r.conn.Notef("warning: cannot remove %s, which is no longer needed: %s", stubName, display.Printable(err.Error()))
+	} else if err := r.listStragglers(ctx, read, skips); err != nil {
+		r.conn.Notef("warning: cannot check whether a write has reached %s while its keys were moved: %s", stubName, display.Printable(err.Error()))
 	}
 	return nil
+}
+
+// listStragglers lists the values that the removed stub had in the end, but not when absorbStub read it. It
+// does not move them, because clients may have overwritten or deleted them in the strong keyspace.
+func (r *removedRestore) listStragglers(ctx context.Context, read map[uint64]bool, skips *bulk.SkipList) error {
+	stub := &removedRestore{conn: r.conn, opts: RemovedOptions{Mode: client.ModeEventual}}
+	if err := stub.find(ctx, r.name()); err != nil {
+		return err
+	}
+	files := stub.cellFiles()
+	if len(files) == 0 || !files[0].Name.Whole() {
+		return errors.New("no node has kept its last state")
+	}
+	replicas, absent, closeFiles := stub.openReplicas(ctx, files[0])
+	defer closeFiles()
+	reason := undo.Reason("written while the keys were moved; to read that write, run " + restoreCommand(stub.removed, " --as NAME"))
+	for k, err := range mergedKeys(slices.Collect(maps.Values(replicas))) {
+		if err != nil {
+			return err
+		}
+		if len(k.Changes) > 0 && !read[fingerprint(k)] {
+			skips.Add(k.Key, reason)
+		}
+	}
+	if absent = slices.Concat(absent, stub.kept.Unreached, stub.kept.Pending); len(absent) > 0 {
+		return fmt.Errorf("%s may have one; once they are reachable, %s has it", nodeList(absent), restoreCommand(stub.removed, " --as NAME"))
+	}
+	return nil
+}
+
+// fingerprint returns a hash of a register's key and value.
+func fingerprint(k bulk.KeyState) uint64 {
+	h := xxhash.New()
+	fmt.Fprintf(h, "%q", k.Key)
+	for _, c := range k.Changes {
+		h.Write(c.Value)
+	}
+	return h.Sum64()
 }
 
 // chooseSettings decides whose settings t has afterwards, and says so if they are its own.

@@ -201,9 +201,10 @@ func isAdminCall(c *client.Call) bool {
 // anyNodeMayForward reports whether servers accept the administrative call c from a node that
 // is not a server. Such a node can already change all data, so it may also create a keyspace and
 // restore it. It may not push the keyspace's counters ahead of the clock, which could exhaust them.
+// To leave, it must list the copies of removed keyspaces and hand over its own, but it may not read any.
 func anyNodeMayForward(c *client.Call) bool {
 	if c.Op != client.OpStartEpoch {
-		return c.Op == client.OpCreateKeyspace
+		return c.Op == client.OpCreateKeyspace || c.Op == client.OpHandOverRemoved || c.Op == client.OpRemovedKeyspaces
 	}
 	e := c.Epoch
 	if e == nil || e.Floor != 0 || e.Shadow {

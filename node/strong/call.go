@@ -103,6 +103,9 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	case client.CallAcquire:
 		return s.acquire(ctx, c, q)
 	case client.CallRelease:
+		if c.Token == 0 && s.reservedHolder(c.Name) != nil {
+			return client.StrongReply{}, s.releaseReserved(ctx, c)
+		}
 		return s.simpleCommand(ctx, owned(c, &machine.Release{Name: c.Name, Token: machine.Token(c.Token)}), q)
 	case client.CallAbort:
 		return s.simpleCommand(ctx, owned(c, &machine.Abort{Name: c.Name, Claim: claimOf(c)}), q)
@@ -263,6 +266,9 @@ func (s *Space) lockInfo(ctx context.Context, c *client.StrongCall) (client.Stro
 			forget()
 			if c.Wait <= 0 { // a caller that waits is observing an election, and does not need the sessions' origins
 				s.addOrigins(ctx, view, reply.Holders, reply.Waiting)
+				if len(reply.Holders) == 0 {
+					reply.Holders = s.reservedHolder(c.Name)
+				}
 			}
 			return reply, nil
 		}
@@ -302,6 +308,9 @@ func fingerprint(lists ...[]client.LockHolder) uint64 {
 func (s *Space) allocate(ctx context.Context, c *client.StrongCall, q machine.Request) (client.StrongReply, error) {
 	if len(c.Label) > machine.MaxLabel {
 		return client.StrongReply{}, fmt.Errorf("%w: a label must be at most %d bytes, got %d", client.ErrBadRequest, machine.MaxLabel, len(c.Label))
+	}
+	if err := s.occupyReservedBlocks(ctx, c.Name); err != nil {
+		return client.StrongReply{}, err
 	}
 	size := max(c.Size, 1)
 	d, err := s.do(ctx, owned(c, &machine.Allocate{

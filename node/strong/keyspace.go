@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/group"
@@ -24,7 +23,7 @@ type Space struct {
 	r     *replica.Replica
 	level func(nodes ...string) int
 	// reserved is nil if no keyspace has had the name before; see SetReservations.
-	reserved func(reservation.Kind, string) time.Duration
+	reserved reservation.Source
 }
 
 var _ client.Keyspace = (*Space)(nil)

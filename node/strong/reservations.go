@@ -14,29 +14,18 @@ import (
 )
 
 // SetReservations makes s respect what lease sessions held when an earlier keyspace with its name was
-// removed. remaining returns for how long something is still reserved. SetReservations must precede all
-// calls, and is not covered by the compatibility promise.
-func (s *Space) SetReservations(remaining func(reservation.Kind, string) time.Duration) {
-	s.reserved = remaining
-}
+// removed. It must precede all calls, and is not covered by the compatibility promise.
+func (s *Space) SetReservations(source reservation.Source) { s.reserved = source }
+
+// releasePoll is how soon a waiting call notices that a reservation was released.
+const releasePoll = time.Second
 
 // admit waits while c would grant something that is reserved. It returns the call to execute, or nil for a
 // lock request that has to be repeated.
 func (s *Space) admit(ctx context.Context, c *client.StrongCall) (*client.StrongCall, error) {
-	var remaining time.Duration
-	switch {
-	case s.reserved == nil:
-	case c.Kind == client.CallAcquire:
-		remaining = s.reserved(reservation.Lock, c.Name)
-	case c.Kind == client.CallAllocate:
-		remaining = s.reserved(reservation.Pool, c.Name)
-	case c.Kind == client.CallTxn && c.Txn != nil:
-		remaining = s.txnReserved(c.Txn, false)
-	case c.Kind == client.CallProgram && c.Program != nil:
-		c, remaining = s.programReserved(c)
-	}
+	admitted, remaining := s.reservedFor(c)
 	if remaining <= 0 {
-		return c, nil
+		return admitted, nil
 	}
 	isLock := c.Kind == client.CallAcquire
 	if isLock && c.Try {
@@ -46,27 +35,76 @@ func (s *Space) admit(ctx context.Context, c *client.StrongCall) (*client.Strong
 	if isLock {
 		limit = c.Wait
 	}
-	began := time.Now()
 	waiting, cancel := waitContext(ctx, limit)
 	defer cancel()
+	for wait.Sleep(waiting, min(remaining, releasePoll)) == nil {
+		if admitted, remaining = s.reservedFor(c); remaining <= 0 {
+			return admitted, nil
+		}
+	}
 	switch {
-	case wait.Sleep(waiting, remaining) == nil:
-		return c, nil
 	case ctx.Err() != nil:
 		return nil, callError(ctx, ctx.Err())
 	case isLock:
 		return nil, nil
 	}
-	return nil, errReserved(client.ErrUnavailable, remaining-time.Since(began))
+	return nil, errReserved(client.ErrUnavailable, remaining)
 }
+
+// reservedFor returns the call to execute for c, and how long that has to wait.
+func (s *Space) reservedFor(c *client.StrongCall) (_ *client.StrongCall, remaining time.Duration) {
+	switch {
+	case s.reserved == nil:
+	case c.Kind == client.CallAcquire:
+		remaining = s.reserved.Remaining(reservation.Lock, c.Name)
+	case c.Kind == client.CallTxn && c.Txn != nil:
+		remaining = s.txnReserved(c.Txn, false)
+	case c.Kind == client.CallProgram && c.Program != nil:
+		c, remaining = s.programReserved(c)
+	}
+	return c, remaining
+}
+
+const whyReserved = "a client held this when the keyspace was removed, and may still be running"
 
 func errReserved(cause error, remaining time.Duration) error {
-	return fmt.Errorf("%w: a client held this lock or lease when the keyspace was removed, and may still be running; retry in %s",
-		cause, remaining.Truncate(time.Second)+time.Second)
+	return fmt.Errorf("%w: %s; retry in %s, or end the wait with 'meshkv locks release'", cause, whyReserved, roundUp(remaining))
 }
 
+func roundUp(d time.Duration) time.Duration { return (d + time.Second - 1).Truncate(time.Second) }
+
 func (s *Space) keyReserved(key string) time.Duration {
-	return max(s.reserved(reservation.Key, key), s.reserved(reservation.Directory, reservation.DirectoryOf(key)))
+	return max(s.reserved.Remaining(reservation.Key, key), s.reserved.Remaining(reservation.Directory, reservation.DirectoryOf(key)))
+}
+
+// reservedHolder describes the reservations of a name as a delayed holder without a session, or returns nil.
+func (s *Space) reservedHolder(name string) []client.LockHolder {
+	if s.reserved == nil {
+		return nil
+	}
+	var remaining time.Duration
+	for _, kind := range [...]reservation.Kind{reservation.Lock, reservation.Directory, reservation.Key} {
+		remaining = max(remaining, s.reserved.Remaining(kind, name))
+	}
+	for _, b := range s.reserved.Blocks(name) {
+		remaining = max(remaining, b.Remaining)
+	}
+	if remaining <= 0 {
+		return nil
+	}
+	return []client.LockHolder{{Mode: client.Exclusive, Delayed: true, Value: fmt.Appendf(nil, "reserved for %s: %s", roundUp(remaining), whyReserved)}}
+}
+
+// releaseReserved ends the reservations of the name in c. Like revoking another client's session, that
+// takes write permission on the whole keyspace.
+func (s *Space) releaseReserved(ctx context.Context, c *client.StrongCall) error {
+	if c.Client != "" && !c.Any {
+		return fmt.Errorf("%w: releasing what another client held requires write permission on the whole keyspace", client.ErrDenied)
+	}
+	if err := s.reserved.Release(c.Name); err != nil {
+		return err
+	}
+	return s.freeReservedBlocks(ctx, c.Name)
 }
 
 // txnReserved returns the longest reservation of a key that t binds to a session on a condition. An

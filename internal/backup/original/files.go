@@ -56,6 +56,9 @@ func (n Name) State() string {
 	return hash
 }
 
+// IsState reports whether a file of cells can have the given [Name.State].
+func IsState(state string) bool { return Name(wholePrefix + state).Valid() }
+
 // Writes returns the writes that a version vector lists.
 func Writes(clock *crdt.Clock) (all crdt.Dots) {
 	for _, inc := range clock.Incs() {
@@ -85,4 +88,7 @@ type Inventory struct {
 	// use, and a deliberate keyspace on purpose.
 	Stubs      []client.Mode `json:"stubs,omitempty"`
 	Deliberate []client.Mode `json:"deliberate,omitempty"`
+
+	// Merged lists the states, as in [Name.State], whose writes earlier restores have given the target.
+	Merged []string `json:"merged,omitempty"`
 }

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/notes"
@@ -88,13 +90,18 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 	t, groups := display.NewTable(a.stdout), burst.NewGrouper(keyspace, maxBursts)
 	collapse := limit == 0 && isTerminal(a.stdout)
 	var page client.Past
+	var undoable time.Time // no undo reverts a change before this time
 	n, collapsed := 0, 0
 	for more := true; more; more = page.Next != "" && (limit == 0 || n < limit || groups.Open()) {
 		o := client.PastOptions{Moment: since, Cursor: page.Next, Limit: max(limit-n, 0)}
 		if page, err = reply.Document[client.Past](conn.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: prefix, Past: &o})); err != nil {
 			return fmt.Errorf("history: %w", err)
 		}
+		undoable = laterOf(undoable, page.From)
 		for _, c := range page.Changes {
+			if strings.HasSuffix(c.Client, author.Restore) { // the restore of the removed keyspace
+				undoable = laterOf(undoable, c.Time.Add(time.Millisecond))
+			}
 			if n++; n == 1 && a.output == formatTable {
 				t.Row("TIME", "KEY", "ORIGIN", "OLD", "NEW")
 			}
@@ -121,7 +128,7 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 	if collapsed > 0 {
 		fmt.Fprintf(a.stderr, "meshkv: %s more changes of these bursts are not shown; --limit or a pipe lists them\n", display.Thousands(collapsed))
 	}
-	a.printBursts(groups.Bursts(page))
+	a.printBursts(slices.DeleteFunc(groups.Bursts(page), func(b burst.Burst) bool { return b.First.Before(undoable) }))
 	if page.Gap != "" {
 		return &usererr.Error{Cause: client.ErrCompacted, Text: "history: changes may be missing: " + page.Gap}
 	}
@@ -133,6 +140,13 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 	}
 	a.notePast(page)
 	return nil
+}
+
+func laterOf(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }
 
 func printChange(t *display.Table, c client.PastChange) {

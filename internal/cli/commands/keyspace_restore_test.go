@@ -1,10 +1,12 @@
 package commands
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -189,11 +191,12 @@ func TestLateWritesArriveAfterRestore(t *testing.T) {
 		advice := advisedRestore(t, remover.expect("keyspace restore ks", codeOK, cutOff.m.Name()+" may have writes"))
 		remover.do("put ks/changed since", "del ks/theirs")
 		heal()
-		for range 2 {
-			remover.expect(advice, codeOK, `skipped "changed": it has a late write`)
-		}
+		remover.expect(advice, codeOK, `skipped "changed": it has a late write`)
 		remover.takeCounter("111")
 		remover.values("changed=since mine=late new=late")
+
+		remover.do("del ks/new", "put ks/deleted old", "put ks/mine old", advice)
+		remover.values("changed=since deleted=old mine=old")
 	})
 }
 
@@ -216,5 +219,78 @@ func TestKeyspaceRemovePromisesOnlyWhatItKeeps(t *testing.T) {
 			t.Errorf("got %s", out)
 		}
 		server.expect("keyspace restore ks", codeUnavailable, "short of disk space")
+	})
+}
+
+// The heir's own copy has the late writes, and the copy that was restored leaves with its node.
+func TestLateWritesAfterRestoringNodeHasLeft(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		remover, cutOff := shell{bed, all[0]}, shell{bed, all[1]}
+		remover.do("put ks/a old")
+		nodetest.AwaitConverged(t, "ks", all...)
+		nodetest.Settle(10 * time.Second)
+		ks, err := cutOff.m.Node.Keyspace(t.Context(), "ks")
+		bed.cluster.Net.Isolate(cutOff.m.Name())
+		if err == nil {
+			_, err = ks.Put(t.Context(), "b", []byte("late"), nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		remover.do("keyspace rm ks", "keyspace restore ks")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		remover.do("leave")
+		cutOff.do("keyspace restore ks --late-writes")
+		cutOff.values("a=old b=late")
+	})
+}
+
+func TestKeyspaceRestoreListsLastWritesToStub(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.cluster.Form(nodetest.Shape{Servers: 1})[0]
+		server := shell{bed, m}
+		server.do("keyspace create ks --mode strong", "put ks/a old", "keyspace rm ks", "put ks/beat 0")
+		m.Disk.SetDelay(20 * time.Millisecond)
+		var writer sync.WaitGroup
+		stub := client.NewKeyspace(m.Client(nil), "ks"+client.EventualSuffix)
+		writer.Go(func() {
+			for i := range 400 {
+				_, _ = stub.Put(t.Context(), "beat", fmt.Append(nil, i), nil) // the restore removes the stub meanwhile
+				time.Sleep(5 * time.Millisecond)
+			}
+		})
+		out := server.expect("keyspace restore ks --wins missing", codeOK, `skipped "beat": written while the keys were moved`)
+		writer.Wait()
+		server.do(strings.Replace(advisedRestore(t, out), "NAME", "stub", 1), "get stub/beat")
+	})
+}
+
+func TestReservedLockCanBeListedAndReleased(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.cluster.Form(nodetest.Shape{Servers: 1})[0]
+		server := shell{bed, m}
+		acquire := func() error {
+			r, err := m.Node.StrongCall(t.Context(), "ks", &client.StrongCall{Kind: client.CallGrant, TTL: time.Hour.Milliseconds()})
+			if err == nil {
+				_, err = m.Node.StrongCall(t.Context(), "ks", &client.StrongCall{Kind: client.CallAcquire, Name: "job", Session: r.Session, Mode: client.Exclusive, Try: true})
+			}
+			return err
+		}
+		server.do("keyspace create ks --mode strong")
+		if err := acquire(); err != nil {
+			t.Fatal(err)
+		}
+		server.do("keyspace rm ks", "keyspace create ks --mode strong")
+		if err := acquire(); err == nil || !strings.Contains(err.Error(), "meshkv locks release") {
+			t.Errorf("got %v", err)
+		}
+		server.expect("locks ls ks/job", codeOK, "ks/job +reserved .*when the keyspace was removed")
+		server.do("locks release ks/job --yes")
+		server.expect("locks release ks/job --yes", codeNotFound, "not held")
+		if err := acquire(); err != nil {
+			t.Error(err)
+		}
 	})
 }

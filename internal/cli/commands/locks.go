@@ -50,6 +50,7 @@ func (a *app) locksCommand() *cobra.Command {
 			"by itself.) This revokes the holder's session, which also releases its other locks, keys and pool allocations.\n\n" +
 			"The next waiter gets the lock at once, but the old holder notices only at its next keep-alive, up to a third\n" +
 			"of its TTL later. Until then both may run, so stop the holder first unless the resource checks fencing tokens.\n\n" +
+			"It also ends the reservation of a lock, key or pool that was held when an earlier keyspace with this name was removed.\n\n" +
 			"On a terminal, the command shows the holder and asks for confirmation. Scripts pass --token or --yes.",
 		Example: "  meshkv locks release jobs/backup\n  meshkv locks release jobs/backup --token 17",
 		Args:    exactArgs("KS/NAME"),
@@ -129,10 +130,18 @@ func strongKeyspaces(ctx context.Context, node remote.Node) (names []string, err
 // activeLocks yields the locks under prefix that have a holder or a waiter, by name.
 func activeLocks(call strongCall, prefix string) iter.Seq2[client.LockInfo, error] {
 	return func(yield func(client.LockInfo, error) bool) {
-		// CallLocks lists only names that sort strictly after the cursor. Start just
-		// before prefix, so that a lock named exactly prefix is included.
-		after := prefix[:max(len(prefix)-1, 0)]
-		for {
+		describe := func(name string) bool {
+			reply, err := call(&client.StrongCall{Kind: client.CallLockInfo, Name: name})
+			if err == nil && len(reply.Holders)+len(reply.Waiting) == 0 {
+				return true
+			}
+			return yield(client.LockInfo{Name: name, Holders: reply.Holders, Waiting: reply.Waiting}, err) && err == nil
+		}
+		// CallLocks lists only names that sort strictly after the cursor, and no reserved ones.
+		if prefix != "" && !describe(prefix) {
+			return
+		}
+		for after := prefix; ; {
 			page, err := call(&client.StrongCall{Kind: client.CallLocks, Name: after})
 			if err != nil {
 				yield(client.LockInfo{}, err)
@@ -142,17 +151,7 @@ func activeLocks(call strongCall, prefix string) iter.Seq2[client.LockInfo, erro
 				return
 			}
 			for _, after = range page.Keys {
-				if after < prefix {
-					continue
-				}
-				if !strings.HasPrefix(after, prefix) {
-					return
-				}
-				reply, err := call(&client.StrongCall{Kind: client.CallLockInfo, Name: after})
-				if err == nil && len(reply.Holders)+len(reply.Waiting) == 0 {
-					continue // the lock was released after it was listed
-				}
-				if !yield(client.LockInfo{Name: after, Holders: reply.Holders, Waiting: reply.Waiting}, err) || err != nil {
+				if !strings.HasPrefix(after, prefix) || !describe(after) {
 					return
 				}
 			}
@@ -204,6 +203,10 @@ func (a *app) printLock(table *display.Table, keyspace string, l client.LockInfo
 	}
 	for _, h := range slices.Concat(l.Holders, l.Waiting) {
 		state, token := "held", fmt.Sprint(h.Token)
+		if isReservation(h) {
+			table.Row(path, "reserved", "", "", "", "", "", "", "", display.Printable(string(h.Value)))
+			continue
+		}
 		if h.Token == 0 {
 			state, token = "waiting", ""
 		} else if h.Delayed {
@@ -235,9 +238,13 @@ func (a *app) releaseLock(ctx context.Context, keyspace, name string, token clie
 		if holder, err = holderOf(call, name, token); err != nil {
 			return err
 		}
+		release := &client.StrongCall{Kind: client.CallRevoke, Session: holder.Session}
+		state := "held by " + describeHolder(holder) + ".\nRevoking the session also releases its other locks, keys and allocations"
+		if isReservation(holder) {
+			release, state = &client.StrongCall{Kind: client.CallRelease, Name: name}, display.Printable(string(holder.Value))
+		}
 		if ask {
-			fmt.Fprintf(a.stderr, "Lock %s is held by %s.\nRevoking the session also releases its other locks, keys and allocations.\n"+
-				"Type the lock's name, %s, to confirm: ", path, describeHolder(holder), path)
+			fmt.Fprintf(a.stderr, "Lock %s is %s.\nType the lock's name, %s, to confirm: ", path, state, path)
 			if err := confirm(ctx, a.stdin, strings.TrimSpace(path)); err != nil {
 				return err
 			}
@@ -245,7 +252,7 @@ func (a *app) releaseLock(ctx context.Context, keyspace, name string, token clie
 				return err
 			}
 		}
-		_, err = call(&client.StrongCall{Kind: client.CallRevoke, Session: holder.Session})
+		_, err = call(release)
 		return err
 	})
 	if err != nil {
@@ -270,14 +277,20 @@ func holderOf(call strongCall, name string, token client.FencingToken) (none cli
 		return none, &usererr.Error{Cause: client.ErrNotHeld, Text: fmt.Sprintf("the lock is not held with fencing token %d; 'meshkv locks ls' shows its current holders", token)}
 	case token == 0 && len(reply.Holders) > 1:
 		return none, usererr.Usagef("the lock has %d holders; choose one with --token ('meshkv locks ls' lists them)", len(reply.Holders))
-	case reply.Holders[i].Delayed:
+	case reply.Holders[i].Delayed && !isReservation(reply.Holders[i]):
 		return none, &usererr.Error{Cause: client.ErrConflict, Text: "the holder's session has already expired; the lock is released when its lock delay ends"}
 	}
 	return reply.Holders[i], nil
 }
 
+// isReservation reports whether h stands for a client that held the lock when its keyspace was removed.
+func isReservation(h client.LockHolder) bool { return h.Delayed && h.Token == 0 }
+
 // describeHolder returns text such as "session 9 (token 4, host web-1, age 2m0s)".
 func describeHolder(h client.LockHolder) string {
+	if isReservation(h) {
+		return "the reservation for its holder in the removed keyspace"
+	}
 	details := []string{fmt.Sprint("token ", h.Token)}
 	for _, d := range [][2]string{{"host", h.Host}, {"process", h.Process}, {"client", h.Client}, {"age", ageOf(h.Since)}} {
 		if d[1] != "" {

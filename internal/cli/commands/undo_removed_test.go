@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -101,4 +102,40 @@ func checkNotOnDisk(t *testing.T, value string, all ...shell) {
 			}
 		}
 	}
+}
+
+func TestUndoKeepsRestoreOfRemovedKeyspace(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, strong bool) {
+		early := pause()
+		server.do("put ks/a good")
+		pause()
+		server.do("keyspace rm ks")
+		pause()
+		agent.do("put ks/beat 1")
+		between := pause()
+		server.do("keyspace restore ks --wins missing")
+		nodetest.Settle(10 * time.Second)
+		agent.do("put ks/b bad")
+		pause()
+
+		advice := regexp.MustCompile(`(?m)^  meshkv (undo .*)`).FindAllStringSubmatch(agent.expect("history ks --since "+early, codeError, "").stderr, -1)
+		if len(advice) != 1 {
+			t.Errorf("got the advice %q, want only that for the last write", advice)
+		}
+		for _, command := range advice {
+			agent.do(command[1] + " --dry-run")
+		}
+		code := codeOK
+		if strong { // its history starts with the restore
+			code = codeError
+		}
+		agent.expect("undo ks --since "+between, code, `skip +a .*may have been restored`)
+		server.values("a=good beat=1")
+
+		restored := pause()
+		server.do("import ks " + numberedKeys(t, 2, 1))
+		pause()
+		agent.expect("undo ks --since "+restored, codeOK, "reverts a restore or an import")
+		server.values("a=good beat=1")
+	})
 }

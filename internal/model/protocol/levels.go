@@ -51,7 +51,8 @@ const (
 
 // Level 7: version 0.6.
 const (
-	RestoreMarks = 7 // the keepers of a history understand the mark of a restore in a write's author
+	RestoreMarks    = 7 // the keepers of a history understand the mark of a restore in a write's author
+	RemovedHandover = 7 // nodes take the files of removed keyspaces from a node that leaves
 )
 
 // versions holds the first version that supports each level.

@@ -27,8 +27,18 @@ const (
 	Key                       // a key that was bound to a session
 )
 
-// DirectoryOf returns the name of a key's [Directory].
-func DirectoryOf(key string) string { return key[:strings.LastIndexByte(key, '/')+1] }
+// A Source has the reservations that apply to one keyspace.
+type Source interface {
+	// Remaining returns for how long something is still reserved.
+	Remaining(kind Kind, name string) time.Duration
+	// Blocks returns the reserved blocks of a pool.
+	Blocks(pool string) []Block
+	// Release ends the reservations of all kinds that have the name.
+	Release(name string) error
+}
+
+// DirectoryOf returns the name of a key's [Directory], which is also the name of an etcd lock.
+func DirectoryOf(key string) string { return key[:max(strings.LastIndexByte(key, '/'), 0)] }
 
 // IsEtcdContender reports whether key has the form that etcd's clients use for locks and elections.
 func IsEtcdContender(key string, session uint64) bool {
@@ -61,11 +71,23 @@ func (t Table) Until(kind Kind, name string) time.Time {
 	if !found {
 		return time.Time{}
 	}
-	return time.Unix(int64(entry(i)[8])<<32|int64(binary.BigEndian.Uint32(entry(i)[9:])), 0)
+	return endOf(entry(i))
+}
+
+func endOf(entry []byte) time.Time {
+	return time.Unix(int64(entry[8])<<32|int64(binary.BigEndian.Uint32(entry[9:])), 0)
+}
+
+func (e entry) appendTo(t Table) Table {
+	t = binary.BigEndian.AppendUint64(t, e.hash)
+	return binary.BigEndian.AppendUint32(append(t, byte(e.until>>32)), uint32(e.until))
 }
 
 // A Builder collects reservations. The zero value is empty.
-type Builder struct{ byHash map[uint64]entry }
+type Builder struct {
+	byHash map[uint64]entry
+	blocks []blockEntry
+}
 
 type entry struct {
 	kind  Kind
@@ -97,8 +119,7 @@ func (b *Builder) Table() (t Table, end time.Time, omitted int) {
 	t = Table{format}
 	var last int64
 	for _, e := range all {
-		t = binary.BigEndian.AppendUint64(t, e.hash)
-		t = binary.BigEndian.AppendUint32(append(t, byte(e.until>>32)), uint32(e.until))
+		t = e.appendTo(t)
 		last = max(last, e.until)
 	}
 	return t, time.Unix(last, 0), len(b.byHash) - len(all)

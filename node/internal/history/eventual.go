@@ -64,7 +64,7 @@ func (k *Keeper) deleteUnused() {
 			continue
 		}
 		id := idOf(l)
-		if r := k.cfg.Replicas.Get(id.Name); !isStrong(id) && (r == nil || r.ID != id || !r.Gone()) && !k.isRestorable(l) {
+		if r := k.cfg.Replicas.Get(id.Name); !isStrong(id) && (r == nil || r.ID != id || !r.Gone()) && !k.retainRemoved(l) {
 			l.Delete()
 		}
 	}

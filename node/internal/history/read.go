@@ -43,6 +43,7 @@ type reader struct {
 
 	removed    *undolog.Log // see Keeper.findRemoved
 	removedGap string       // explains why an undo does not use removed
+	restoredMs int64        // see system.Restore.EndMs
 }
 
 // read fills p. For an eventual keyspace, the error matches client.ErrNotFound if this node does not
@@ -227,7 +228,10 @@ func (r *reader) addVisible(c undolog.Change) {
 	if unchanged || old == nil && updated == nil {
 		return
 	}
-	name, _ := c.Author.SplitClient()
+	name, marked := c.Author.SplitClient()
+	if marked && r.restoresKeyspace(c.Author, func(atMs int64) bool { return c.AtMs < atMs }) {
+		name = c.Author.Client // tells the client that no undo reverts this
+	}
 	change := client.PastChange{Key: c.Key, Time: time.UnixMilli(c.AtMs), Old: old, New: updated, Client: name, Origin: r.nodeOf(c.Author, c.Writer)}
 	written := after.Version != before.Version && (old == nil || !after.Modified.Before(before.Modified))
 	if c.Author.Node == "" && after.Origin != "" && written {

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -66,6 +67,21 @@ func (k *Keeper) isRestorable(l *undolog.Log) bool {
 	})
 }
 
+// retainRemoved reports whether l is restorable. It then sets the period of l, which no replica does anymore.
+func (k *Keeper) retainRemoved(l *undolog.Log) bool {
+	id := idOf(l)
+	rm := k.cfg.Registry.Removal(k.generationOf(id))
+	if rm == nil || !k.isRestorable(l) {
+		return false
+	}
+	retention := rm.Settings.HistoryRetention()
+	if isStrong(id) && rm.Settings.History == "" {
+		retention = k.strongRetention(id)
+	}
+	l.SetRetention(retention)
+	return true
+}
+
 // MarkRestored records that the keyspace which now has the name of g continues that removed keyspace.
 func (k *Keeper) MarkRestored(g system.Generation) error {
 	rm := k.cfg.Registry.Removal(g)
@@ -77,18 +93,23 @@ func (k *Keeper) MarkRestored(g system.Generation) error {
 	if rm == nil || !exists {
 		return fmt.Errorf("%w: keyspace %s is not the restore of a removed one", client.ErrNotFound, g.Name)
 	}
-	return k.cfg.Registry.PutRestored(k.logName(id), g.Number, rm.Until.Sub(k.cfg.Now()))
+	restore := system.Restore{Generation: g.Number}
+	if k.cfg.Level() >= protocol.RestoreMarks {
+		restore.EndMs = k.cfg.Now().UnixMilli()
+	}
+	return k.cfg.Registry.PutRestored(k.logName(id), restore, rm.Until.Sub(k.cfg.Now()))
 }
 
-// findRemoved sets r.removed if r starts before a removal that its keyspace was restored from, and this
+// findRemoved sets r.restoredMs. It sets r.removed if r starts before a removal that its keyspace was restored from, and this
 // node has the history of that time.
 func (k *Keeper) findRemoved(r *reader) {
-	number, ok := k.cfg.Registry.Restored(r.log.Name())
+	restore, ok := k.cfg.Registry.Restored(r.log.Name())
 	if !ok {
 		return
 	}
+	r.restoredMs = restore.EndMs
 	g := k.generationOf(idOf(r.log))
-	g.Number = number
+	g.Number = restore.Generation
 	rm := k.cfg.Registry.Removal(g)
 	if rm == nil || r.start.AtMs >= rm.At.UnixMilli() {
 		return
@@ -99,6 +120,16 @@ func (k *Keeper) findRemoved(r *reader) {
 			r.removedGap = fmt.Sprintf("the keyspace was removed at %s, and no undo reaches back beyond that; 'meshkv export %s --at TIME' reads an earlier state", display.Timestamp(rm.At), g.Name)
 		}
 	}
+}
+
+// restoreSlackMs allows for the replication of a restore's last writes, and for clocks that differ.
+const restoreSlackMs = 5000
+
+// restoresKeyspace reports whether a change may be a write of the restore of the removed keyspace, and not
+// of a later import.
+func (r *reader) restoresKeyspace(by author.Author, madeBefore func(atMs int64) bool) bool {
+	_, marked := by.SplitClient()
+	return r.restoredMs != 0 && (marked || by.Node == "") && madeBefore(r.restoredMs+restoreSlackMs)
 }
 
 // enterRemoved makes r read the log of the removed keyspace.

@@ -96,7 +96,7 @@ func (k *Keeper) reviewStrongOnce(ctx context.Context) {
 	orphaned := make(map[*undolog.Log]time.Time)
 	for _, l := range k.store.Logs() {
 		id := idOf(l)
-		if !isStrong(id) || followed[l] || k.isRestorable(l) {
+		if !isStrong(id) || followed[l] || k.retainRemoved(l) {
 			continue
 		}
 		since := cmp.Or(k.orphaned[l], time.Now())

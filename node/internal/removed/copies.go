@@ -109,7 +109,14 @@ func openStore(dir string, log *slog.Logger) *store {
 		writes, _ := strconv.ParseUint(parts[3], 10, 64)
 		erased, _ := strconv.ParseInt(parts[4], 10, 64)
 		g := system.Generation{Name: parts[0], Mode: client.Mode(parts[1]), Number: number}
-		s.copies[file{g, name}] = stored{position: position{writes, erased}, size: info.Size(), recorded: time.Now()}
+		found, kept := file{g, name}, stored{position: position{writes, erased}, size: info.Size(), recorded: time.Now()}
+		if other, twice := s.copies[found]; twice { // a crash has interrupted a replacement
+			if other.writes > kept.writes {
+				kept, other = other, kept
+			}
+			_ = s.unlink(found, other.position) // the next start tries again
+		}
+		s.copies[found] = kept
 	}
 	return s
 }
@@ -162,9 +169,23 @@ func (s *store) save(f file, at position, write func(io.Writer) error) error {
 		return err
 	}
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	old, replaces := s.copies[f]
 	s.copies[f] = stored{position: at, size: out.size, data: memory.Bytes(), recorded: time.Now()}
+	s.mu.Unlock()
+	if replaces && !old.saving && old.position != at {
+		return s.unlink(f, old.position)
+	}
 	return nil
+}
+
+func (s *store) unlink(f file, at position) error {
+	if s.dir == "" {
+		return nil
+	}
+	if err := os.Remove(s.path(f, at)); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return durable.SyncDir(s.dir)
 }
 
 func (s *store) writeFile(path string, out *boundedWriter, write func(io.Writer) error) error {
@@ -239,11 +260,8 @@ func (s *store) open(f file) (_ io.ReaderAt, release func() error, err error) {
 func (s *store) delete(f file) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	if c, ok := s.get(f); ok && !c.saving && s.dir != "" {
-		if err := os.Remove(s.path(f, c.position)); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return err
-		}
-		if err := durable.SyncDir(s.dir); err != nil {
+	if c, ok := s.get(f); ok && !c.saving {
+		if err := s.unlink(f, c.position); err != nil {
 			return err
 		}
 	}

@@ -25,3 +25,18 @@ func TestNameOfCopyIsFrozen(t *testing.T) {
 		t.Errorf("would write %s", got)
 	}
 }
+
+// A crash can leave both a copy and its replacement.
+func TestStoreKeepsLaterOfTwoCopies(t *testing.T) {
+	dir := t.TempDir()
+	for _, writes := range []string{"1", "10", "9"} {
+		if err := os.WriteFile(filepath.Join(dir, "jobs#strong#1#"+writes+"#0"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := openStore(dir, slog.New(slog.DiscardHandler))
+	c, _ := s.get(file{Generation: system.Generation{Name: "jobs", Mode: "strong", Number: 1}})
+	if left, err := os.ReadDir(dir); c.writes != 10 || len(left) != 1 || left[0].Name() != "jobs#strong#1#10#0" {
+		t.Errorf("got %+v and the files %v, %v", c, left, err)
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -26,6 +27,26 @@ type offer struct {
 	system.Generation
 	Node  string        `json:"node"`
 	Files []offeredFile `json:"files"`
+	// Locks instead asks a voter of a keyspace that is about to be removed for [Keeper.ReserveEarly].
+	Locks bool `json:"locks,omitempty"`
+}
+
+func (o *offer) call() *client.Call {
+	text, _ := json.Marshal(o) // an offer always marshals
+	return &client.Call{Op: client.OpHandOverRemoved, Keyspace: o.Name, Past: &client.PastOptions{Cursor: string(text)}}
+}
+
+// check validates the fields that become part of a file's path.
+func (o *offer) check() error {
+	if o.Mode != client.ModeEventual && o.Mode != client.ModeStrong {
+		return fmt.Errorf("%w: a removed keyspace cannot have the mode %q", client.ErrBadRequest, o.Mode)
+	}
+	for _, f := range o.Files {
+		if !f.Name.Valid() {
+			return fmt.Errorf("%w: this version does not know the file %q of a removed keyspace", client.ErrBadRequest, f.Name)
+		}
+	}
+	return system.CheckUserName(o.Name)
 }
 
 type offeredFile struct {
@@ -59,7 +80,11 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 			continue
 		}
 		coldsort.SortFunc(o.Files, func(a, b offeredFile) int { return strings.Compare(string(a.Name), string(b.Name)) }) // the copy first
-		if err := k.offer(ctx, &o); err != nil && !k.isRedundant(ctx, r, &o) {
+		switch err := k.offer(ctx, &o); {
+		case err == nil, k.isRedundant(ctx, r, &o):
+		case k.cfg.Secured() && r.Mode == client.ModeEventual && allPredateHandover(k.heirs(o.Generation)):
+			k.cfg.Logger.Warn("leaving with the copy of a removed keyspace, because the servers run version 0.5 and cannot take it", "keyspace", r.Name)
+		default:
 			lost, cause = append(lost, r.Name), err
 		}
 	}
@@ -73,8 +98,7 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 
 // offer sends o to as many nodes as keep a copy. It succeeds if one of them has the files afterwards.
 func (k *Keeper) offer(ctx context.Context, o *offer) error {
-	text, _ := json.Marshal(o) // an offer always marshals
-	call := &client.Call{Op: client.OpHandOverRemoved, Keyspace: o.Name, Past: &client.PastOptions{Cursor: string(text)}}
+	call := o.call()
 	taken, failure := 0, errors.New("no other node is able to keep them")
 	for _, heir := range k.heirs(o.Generation) {
 		if _, err := k.cfg.Forwarder.CallPeer(ctx, heir.Name, call); err != nil {
@@ -107,6 +131,12 @@ func (k *Keeper) heirs(g system.Generation) (heirs []*peers.Member) {
 	return heirs[:min(len(heirs), maxHeirAttempts)]
 }
 
+// allPredateHandover reports whether there are heirs, but all run version 0.5. In a secured cluster, they do
+// not even tell an agent whether they have a copy.
+func allPredateHandover(heirs []*peers.Member) bool {
+	return len(heirs) > 0 && !slices.ContainsFunc(heirs, func(m *peers.Member) bool { return m.Level >= protocol.RemovedHandover })
+}
+
 // isRedundant reports whether another node, such as one of version 0.5, has a copy that is as recent as
 // the one in o.
 func (k *Keeper) isRedundant(ctx context.Context, r client.RemovedKeyspace, o *offer) bool {
@@ -127,14 +157,18 @@ func (k *Keeper) Take(ctx context.Context, c *client.Call) error {
 	if c.Past == nil || json.Unmarshal([]byte(c.Past.Cursor), &o) != nil {
 		return fmt.Errorf("%w: malformed offer of a removed keyspace", client.ErrBadRequest)
 	}
+	if err := o.check(); err != nil {
+		return err
+	}
+	if o.Locks {
+		_, err := k.reserveLive(o.Generation)
+		return err
+	}
 	r := k.cfg.Registry.Removal(o.Generation)
-	if r == nil {
+	if r == nil || system.GenerationOf(r) != o.Generation {
 		return errNoRecord(o.Generation)
 	}
 	for _, offered := range o.Files {
-		if !offered.Name.Valid() {
-			return fmt.Errorf("%w: this version does not know the file %q of a removed keyspace", client.ErrBadRequest, offered.Name)
-		}
 		if err := k.fetch(ctx, r, o.Node, offered); err != nil {
 			return err
 		}
@@ -148,16 +182,13 @@ func (k *Keeper) Take(ctx context.Context, c *client.Call) error {
 // fetch copies a file of the removal r from another node, unless this node's is as recent.
 func (k *Keeper) fetch(ctx context.Context, r *client.RemovedKeyspace, node string, offered offeredFile) error {
 	f := file{system.GenerationOf(r), offered.Name}
-	if own, ok := k.store.get(f); ok && !own.saving {
-		if own.writes >= offered.Writes {
-			return nil
-		}
-		if err := k.store.delete(f); err != nil {
-			return err
-		}
-	}
-	if !k.store.begin(f) {
+	isNew := k.store.begin(f)
+	switch own, _ := k.store.get(f); {
+	case isNew:
+	case own.saving:
 		return fmt.Errorf("%w: the node is still saving the removed keyspace %s", client.ErrUnavailable, f.Name)
+	case own.writes >= offered.Writes:
+		return nil
 	}
 	call := func(ctx context.Context, c *client.Call) (client.Reply, error) {
 		return k.cfg.Forwarder.CallPeer(ctx, node, c)
@@ -166,6 +197,9 @@ func (k *Keeper) fetch(ctx context.Context, r *client.RemovedKeyspace, node stri
 		_, err := io.Copy(w, backup.ReadKept(ctx, call, r, offered.Name))
 		return err
 	})
+	if err != nil && !isNew {
+		return err
+	}
 	// This node may have finished erasures that the other one has not. An erasure of all keys from before
 	// the removal would delete the file, although the replica was already clean.
 	for _, e := range k.cfg.Registry.Erasures() {

@@ -2,6 +2,7 @@ package removed
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/original"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/history"
@@ -45,10 +47,12 @@ type Config struct {
 	Current func(name string, mode client.Mode) (generation uint64, exists bool)
 	// HasReplica reports whether this node has an open replica of an eventual keyspace.
 	HasReplica func(holdings.ID) bool
-	Secured    func() bool
-	Leaving    func() bool
-	Now        func() time.Time
-	Logger     *slog.Logger
+	// Live returns this node's state of a strong keyspace or nil, and the servers that replicate it.
+	Live    func(system.Generation) (v *machine.View, members []string)
+	Secured func() bool
+	Leaving func() bool
+	Now     func() time.Time
+	Logger  *slog.Logger
 }
 
 // A Keeper saves and serves the copies of one node. It is safe for concurrent use.
@@ -96,6 +100,22 @@ func (k *Keeper) SaveStrong(id string, last func() (*machine.View, machine.Revis
 	}
 	if rm := k.cfg.Registry.Removal(g); keeps && err == nil && rm != nil && uint64(committed) >= rm.Writes {
 		k.cfg.History.EndStrong(rm, v)
+	}
+}
+
+// AwaitRecord waits briefly until this node knows that a server has removed g. A restore that follows at
+// once would otherwise find no removal, or that of an earlier keyspace.
+func (k *Keeper) AwaitRecord(ctx context.Context, g system.Generation) {
+	const limit = time.Second
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for {
+		number, exists := k.cfg.Current(g.Name, g.Mode)
+		removed := !exists || number != g.Number
+		recorded := k.cfg.Registry.Removal(g) != nil || k.destroyer(g) != nil
+		if removed && recorded || wait.Sleep(ctx, limit/100) != nil {
+			return
+		}
 	}
 }
 

@@ -1,17 +1,21 @@
 package removed
 
 import (
+	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/reservation"
+	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 const (
-	// maxReservation limits a reservation, which unlike a lock cannot be broken.
+	// maxReservation limits a reservation, because no listing shows it.
 	maxReservation = time.Hour
 	// maxRemovalTime is for how long after the start of a removal the keyspace may still renew sessions.
 	// It matters only at a server that learns of the removal late.
@@ -20,44 +24,82 @@ const (
 
 // ReserveEarly reserves what the lease sessions of a strong keyspace hold, just before it is removed.
 // The voters repeat that with the last state, but the name may have been reused by then.
-func (k *Keeper) ReserveEarly(g system.Generation, v *machine.View) error {
-	return k.reserve(g, "before", v, k.cfg.Now())
+// A server without a replica asks the voters. It goes on if they fail, because a removal needs no quorum.
+func (k *Keeper) ReserveEarly(ctx context.Context, g system.Generation) error {
+	others, err := k.reserveLive(g)
+	request := offer{Generation: g, Locks: true}
+	results := k.cfg.Forwarder.CallEach(ctx, others, request.call())
+	if len(results) > 0 && !slices.ContainsFunc(results, func(r forward.Result) bool { return r.Err == nil }) {
+		k.cfg.Logger.Warn(cannotReserve, "keyspace", g.Name, "err", results[0].Err)
+	}
+	return err
+}
+
+const cannotReserve = "cannot reserve the locks of a removed keyspace, so a new keyspace with its name may grant them at once"
+
+// reserveLive reserves what this node's replica of g has. If there is none, it returns whom to ask.
+func (k *Keeper) reserveLive(g system.Generation) (others []string, err error) {
+	v, members := k.cfg.Live(g)
+	if v != nil {
+		return nil, k.reserve(g, "before/"+k.cfg.Name, v, k.cfg.Now())
+	}
+	return slices.DeleteFunc(k.members(), func(name string) bool { return !slices.Contains(members, name) }), nil
 }
 
 // Reservations implements strongspace.Config.Reservations.
-func (k *Keeper) Reservations(keyspace string, generation uint64) func(reservation.Kind, string) time.Duration {
-	g := system.Generation{Name: keyspace, Mode: client.ModeStrong, Number: generation}
-	return func(kind reservation.Kind, name string) time.Duration {
-		return max(k.cfg.Registry.ReservedUntil(g, kind, name).Sub(k.cfg.Now()), 0)
-	}
+func (k *Keeper) Reservations(keyspace string, generation uint64) reservation.Source {
+	return &reservations{k, system.Generation{Name: keyspace, Mode: client.ModeStrong, Number: generation}}
 }
 
-// reserveLast reserves what the lease sessions held in the last state of a removed keyspace.
+// reservations are those that the predecessors of a strong keyspace have left.
+type reservations struct {
+	keeper   *Keeper
+	keyspace system.Generation
+}
+
+func (r *reservations) Remaining(kind reservation.Kind, name string) (remaining time.Duration) {
+	for _, t := range r.keeper.cfg.Registry.Reservations(r.keyspace, name) {
+		remaining = max(remaining, t.Until(kind, name).Sub(r.keeper.cfg.Now()))
+	}
+	return remaining
+}
+
+func (r *reservations) Blocks(pool string) []reservation.Block {
+	return reservation.BlocksOf(r.keeper.cfg.Registry.Reservations(r.keyspace, pool), pool, r.keeper.cfg.Now())
+}
+
+func (r *reservations) Release(name string) error {
+	return r.keeper.cfg.Registry.ReleaseReservations(r.keyspace, name, maxReservation+2*maxRemovalTime)
+}
+
+// reserveLast reserves what the lease sessions held in the last state of a removed keyspace. Without a
+// record of the removal, that state may be of any age, and the early reservations have to suffice.
 func (k *Keeper) reserveLast(g system.Generation, v *machine.View) {
-	end := k.cfg.Now()
-	limit := func(began time.Time) {
-		if latest := began.Add(maxRemovalTime); latest.Before(end) {
-			end = latest
-		}
-	}
+	var began time.Time
 	if r := k.cfg.Registry.Removal(g); r != nil {
-		limit(r.At)
+		began = r.At
+	} else if e := k.destroyer(g); e != nil {
+		began = e.At
+	} else {
+		return
 	}
-	if e := k.destroyer(g); e != nil {
-		limit(e.At)
-	}
+	end := began.Add(min(k.cfg.Now().Sub(began), maxRemovalTime))
 	if err := k.reserve(g, "at/"+k.cfg.Name, v, end); err != nil {
-		k.cfg.Logger.Warn("cannot reserve the locks of a removed keyspace, so a new keyspace with its name may grant them at once", "keyspace", g.Name, "err", err)
+		k.cfg.Logger.Warn(cannotReserve, "keyspace", g.Name, "err", err)
 	}
 }
 
 // reserve publishes the reservations for the state v. No session was renewed after renewed.
 func (k *Keeper) reserve(g system.Generation, source string, v *machine.View, renewed time.Time) error {
-	table, end, omitted := reservationsOf(v, renewed).Table()
-	if omitted > 0 {
-		k.cfg.Logger.Warn("a removed keyspace had too many locks and leased keys to reserve them all", "keyspace", g.Name, "omitted", omitted)
+	b := reservationsOf(v, renewed)
+	table, end, omitted := b.Table()
+	blocks, blocksEnd, omittedBlocks := b.BlockTable()
+	if omitted += omittedBlocks; omitted > 0 {
+		k.cfg.Logger.Warn("a removed keyspace had too many locks, blocks and leased keys to reserve them all", "keyspace", g.Name, "omitted", omitted)
 	}
-	return k.cfg.Registry.PutReservations(g, source, table, end.Sub(k.cfg.Now()))
+	return errors.Join(
+		k.cfg.Registry.PutReservations(g, source, table, end.Sub(k.cfg.Now())),
+		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(k.cfg.Now())))
 }
 
 func reservationsOf(v *machine.View, renewed time.Time) *reservation.Builder {
@@ -86,7 +128,7 @@ func reservationsOf(v *machine.View, renewed time.Time) *reservation.Builder {
 	for pool := v.PoolAfter(""); pool != nil; pool = v.PoolAfter(pool.Name) {
 		v.Allocations(pool.Name, 0, func(a *machine.Allocation) bool {
 			if a.Session != 0 {
-				b.Add(reservation.Pool, pool.Name, until(a.Session, 0))
+				b.AddBlock(pool.Name, a.First, a.Size, until(a.Session, 0))
 			}
 			return true
 		})

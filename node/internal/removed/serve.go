@@ -80,9 +80,10 @@ func parseGeneration(c *client.Call) (g system.Generation, rest string, err erro
 
 var errPosition = fmt.Errorf("%w: a position in a removed keyspace has the form MODE/GENERATION/OFFSET", client.ErrBadRequest)
 
-// Inspect executes client.OpInspectRemoved. A peer gets only this node's part.
+// Inspect executes client.OpInspectRemoved. A peer gets only this node's part. The call's key may end
+// with /TARGET, the name under which the keyspace is restored.
 func (k *Keeper) Inspect(ctx context.Context, c *client.Call, fromPeer bool) (all original.Inventory, err error) {
-	g, _, err := parseGeneration(c)
+	g, target, err := parseGeneration(c)
 	if err != nil {
 		return all, err
 	}
@@ -98,7 +99,8 @@ func (k *Keeper) Inspect(ctx context.Context, c *client.Call, fromPeer bool) (al
 	if fromPeer {
 		return all, nil
 	}
-	k.addSuccessors(&all, g.Name)
+	k.addSuccessors(&all, g)
+	all.Merged = k.cfg.Registry.Merged(g, k.currentEventual(cmp.Or(target, g.Name)))
 	members, answered := k.members(), make(map[string]bool)
 	for i, r := range k.cfg.Forwarder.CallEach(ctx, members, c) {
 		var theirs original.Inventory

@@ -17,7 +17,10 @@
 //	_keyspaces/removal-seen/NAME/MODE/GENERATION  the version vector of the replica at the removing node
 //	_keyspaces/removal-successors/NAME/MODE/GENERATION  empty; this keyspace was created on purpose after a removal
 //	_keyspaces/removal-reserved/NAME/MODE/GENERATION/SOURCE  what lease sessions held, as a reservation.Table
-//	_keyspaces/removal-restored/HISTORY  the generation from which a keyspace was restored, in decimal
+//	_keyspaces/removal-restored/HISTORY  the generation from which a keyspace was restored, and when; see Restore
+//	_keyspaces/removal-stubs/NAME/MODE/GENERATION  the first eventual generation that is newer than the removal
+//	_keyspaces/removal-merged/NAME/MODE/GENERATION/NAME/MODE/GENERATION/STATE  empty; the second keyspace has the writes of this replica of the first
+//	_keyspaces/removal-released/NAME/HASH  the first generation whose reservations of a lock still count
 //	_keyspaces/erasures/ID  an [Erasure], as JSON
 //
 // Removing a keyspace increments its generation, so its data and settings never carry over

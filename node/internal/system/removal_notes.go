@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/reservation"
@@ -20,6 +22,9 @@ const (
 	deliberatePrefix = holdings.Catalog + "/removal-successors/"
 	reservedPrefix   = holdings.Catalog + "/removal-reserved/"
 	restoredPrefix   = holdings.Catalog + "/removal-restored/"
+	stubsPrefix      = holdings.Catalog + "/removal-stubs/"
+	mergedPrefix     = holdings.Catalog + "/removal-merged/"
+	releasedPrefix   = holdings.Catalog + "/removal-released/"
 )
 
 // maxSeenBytes limits the version vector of a removal.
@@ -77,20 +82,70 @@ func (r *Registry) IsDeliberate(g Generation) bool {
 	return err == nil
 }
 
-// PutRestored records which removed generation a keyspace was restored from. The keyspace is identified
-// by the name of its history, so turning that off ends the link.
-func (r *Registry) PutRestored(history string, generation uint64, ttl time.Duration) error {
-	return r.putNote(restoredPrefix+history, strconv.AppendUint(nil, generation, 10), ttl)
-}
-
-// Restored returns what PutRestored has recorded.
-func (r *Registry) Restored(history string) (generation uint64, ok bool) {
-	e, err := r.ks.Get(context.Background(), restoredPrefix+history, nil)
+// getNumber reads a record that is a decimal number.
+func (r *Registry) getNumber(key string) (n uint64, ok bool) {
+	e, err := r.ks.Get(context.Background(), key, nil)
 	if err != nil {
 		return 0, false
 	}
-	generation, err = strconv.ParseUint(string(e.Value), 10, 64)
-	return generation, err == nil
+	n, err = strconv.ParseUint(string(e.Value), 10, 64)
+	return n, err == nil
+}
+
+// PutFirstStub records the first generation of an eventual keyspace that did not exist yet when the strong
+// keyspace g was removed.
+func (r *Registry) PutFirstStub(g Generation, first uint64, ttl time.Duration) error {
+	return r.putNote(g.key(stubsPrefix), strconv.AppendUint(nil, first, 10), ttl)
+}
+
+// MayPredate reports whether the keyspace other may have existed when the keyspace g was removed. After a
+// removal by version 0.5, that is true of every eventual keyspace that a strong one could have hidden.
+func (r *Registry) MayPredate(other, g Generation) bool {
+	if g.Mode != client.ModeStrong || other.Mode != client.ModeEventual {
+		return false
+	}
+	first, known := r.getNumber(g.key(stubsPrefix))
+	return !known || other.Number < first
+}
+
+// PutMerged records that the keyspace target has got the writes of one replica of the removed keyspace g.
+// state is as in original.Name.State.
+func (r *Registry) PutMerged(g, target Generation, state string, ttl time.Duration) error {
+	return r.putNote(mergedKey(g, target)+state, nil, ttl)
+}
+
+// Merged returns the states that PutMerged has recorded.
+func (r *Registry) Merged(g, target Generation) (states []string) {
+	prefix := mergedKey(g, target)
+	for e, err := range r.ks.List(context.Background(), prefix, nil) {
+		if err == nil {
+			states = append(states, strings.TrimPrefix(e.Key, prefix))
+		}
+	}
+	return states
+}
+
+func mergedKey(g, target Generation) string { return target.key(g.key(mergedPrefix)+"/") + "/" }
+
+// A Restore says from which removed generation a keyspace was restored.
+type Restore struct {
+	Generation uint64
+	EndMs      int64 // in Unix milliseconds; 0 if the history has not marked the restore's writes
+}
+
+// PutRestored records the restore of a keyspace. The keyspace is identified by the name of its history, so
+// turning that off ends the link.
+func (r *Registry) PutRestored(history string, x Restore, ttl time.Duration) error {
+	return r.putNote(restoredPrefix+history, fmt.Appendf(nil, "%d %d", x.Generation, x.EndMs), ttl)
+}
+
+// Restored returns what PutRestored has recorded.
+func (r *Registry) Restored(history string) (x Restore, ok bool) {
+	e, err := r.ks.Get(context.Background(), restoredPrefix+history, nil)
+	if err == nil {
+		_, err = fmt.Sscan(string(e.Value), &x.Generation, &x.EndMs)
+	}
+	return x, err == nil
 }
 
 // PutReservations records what the lease sessions of the removed strong keyspace g held, as far as one
@@ -99,16 +154,27 @@ func (r *Registry) PutReservations(g Generation, source string, t reservation.Ta
 	return r.putNote(g.key(reservedPrefix)+"/"+source, t, ttl)
 }
 
-// ReservedUntil returns when the last reservation ends that the predecessors of the strong keyspace g
-// have left for a name, or the zero time.
-func (r *Registry) ReservedUntil(g Generation, kind reservation.Kind, name string) (until time.Time) {
+// Reservations returns the tables that the predecessors of the strong keyspace g have left, except those
+// in which the reservations of a name were released.
+func (r *Registry) Reservations(g Generation, name string) (tables []reservation.Table) {
 	prefix := reservedPrefix + g.Name + "/" + string(g.Mode) + "/"
+	first, _ := r.getNumber(releasedKey(g, name))
 	for e, err := range r.ks.List(context.Background(), prefix, nil) {
 		number, _, _ := strings.Cut(strings.TrimPrefix(e.Key, prefix), "/")
 		generation, _ := strconv.ParseUint(number, 10, 64)
-		if end := reservation.Table(e.Value).Until(kind, name); err == nil && generation < g.Number && end.After(until) {
-			until = end
+		if err == nil && first <= generation && generation < g.Number {
+			tables = append(tables, e.Value)
 		}
 	}
-	return until
+	return tables
+}
+
+// ReleaseReservations ends the reservations of a name that the predecessors of g have left.
+func (r *Registry) ReleaseReservations(g Generation, name string, ttl time.Duration) error {
+	return r.putNote(releasedKey(g, name), strconv.AppendUint(nil, g.Number, 10), ttl)
+}
+
+// releasedKey has only a hash of the name, like a reservation.Table.
+func releasedKey(g Generation, name string) string {
+	return fmt.Sprintf("%s%s/%016x", releasedPrefix, g.Name, xxhash.Sum64String(name))
 }
