@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -189,7 +190,16 @@ func TestReleaseOfReservationNeedsPermissionAndWakesWaiter(t *testing.T) {
 			t.Errorf("got %v, want a denial", err)
 		}
 		release.Any = true
-		time.AfterFunc(time.Second, func() { must(n.StrongCall(ctx, "ks", &release)) })
+		began := time.Now()
+		var operator sync.WaitGroup
+		defer operator.Wait()
+		operator.Go(func() {
+			time.Sleep(time.Second)
+			must(n.StrongCall(ctx, "ks", &release))
+		})
 		must(openStrong(t, n, "ks").Lock(within(t, 4*time.Second), "held", nil))
+		if waited := time.Since(began); waited < time.Second {
+			t.Errorf("the lock was granted after %v, before its release", waited)
+		}
 	})
 }
