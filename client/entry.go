@@ -150,6 +150,9 @@ type KeyspaceInfo struct {
 	Invalid uint64 `json:"invalid,omitempty"`
 	// ConsulPrefix is the prefix of Consul's keys that the keyspace serves, if any.
 	ConsulPrefix string `json:"consul_prefix,omitempty" msgpack:",omitempty"`
+	// ConsulMoves maps each prefix of Consul's keys that has ever moved out of a strong keyspace to an
+	// eventual keyspace that has served it. Only [Keyspace.Info] sets it.
+	ConsulMoves map[string]string `json:"consul_moves,omitempty" msgpack:",omitempty"`
 	// Conflicts counts the keys that have concurrent values; see [KeyspaceStatus.Conflicts].
 	Conflicts int `json:"conflicts,omitempty" msgpack:",omitempty"`
 	// SizeUnknown means that Keys, Cells and Bytes say nothing about this strong keyspace, because

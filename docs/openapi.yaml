@@ -2090,6 +2090,7 @@ components:
         settings: {$ref: "#/components/schemas/KeyspaceSettings"}
         invalid: {type: integer, format: int64}
         consul_prefix: {type: string}
+        consul_moves: {type: object, additionalProperties: {type: string}}
         conflicts: {type: integer, format: int64}
         size_unknown: {type: boolean}
     KeyspaceJoined:

@@ -18,6 +18,7 @@ func (n *Node) newRouter() *route.Router {
 		Watermarks:      n.watermarks,
 		Strong:          n.strong,
 		StrongSettings:  n.history.StrongSettings,
+		ConsulMoves:     n.registry.ConsulMoves,
 		Mirrors:         n.mirrors,
 		Ordered:         n.ordered,
 		Forwarder:       n.forward,

@@ -30,7 +30,7 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 		case !mounted:
 			returned = append(returned, m)
 		case !selected:
-			t.Conn.Notef("%s: skipped the keys under %q, because they are in the eventual keyspace %s; restore that keyspace too", m.Strong, m.Prefix, m.Keyspace)
+			r.noteUnselected(ctx, m)
 		}
 	}
 	var lacking []describe.Mount
@@ -52,6 +52,16 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 		}
 	}
 	return r.omitUnnamed(ctx)
+}
+
+// noteUnselected tells the user that the command does not write the eventual keyspace of m.
+func (r *Route) noteUnselected(ctx context.Context, m describe.Mount) {
+	c := r.target.Conn
+	if info, err := client.NewKeyspace(c, m.Keyspace).Info(ctx); err == nil && info.ConsulPrefix == m.Prefix {
+		c.Notef("%s: the keys under %q stay as they are in the eventual keyspace %s, which serves them", m.Strong, m.Prefix, m.Keyspace)
+		return
+	}
+	c.Notef("%s: skipped the keys under %q, because they are in the eventual keyspace %s; restore that keyspace too", m.Strong, m.Prefix, m.Keyspace)
 }
 
 // omitUnnamed keeps a prefix from being pruned if it may have been in an eventual keyspace when the

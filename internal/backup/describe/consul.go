@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -102,16 +103,25 @@ func CheckUnmoved(ctx context.Context, c *bulk.Conn, before, saved []client.Keys
 }
 
 // MaybeMoved returns the prefixes that may have been outside the strong keyspace t at a time. If its
-// history does not reach that far, these are the prefixes of all recorded moves, which only
-// administrators may read.
+// history does not reach that far, these are the prefixes of all recorded moves.
 func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) ([]Mount, error) {
 	fences, err := t.FencesAt(ctx, client.Past{At: at})
 	if err == nil {
 		return Moved(t.Name(), fences), nil
 	}
 	// The history is too short, or the node too old, or the time in its future, or its keeper down.
-	recorded, err := recordedMounts(ctx, t.Conn, "")
+	info, err := t.Keyspace.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var mounts []Mount
+	for _, prefix := range slices.Sorted(maps.Keys(info.ConsulMoves)) {
+		mounts = append(mounts, Mount{Keyspace: info.ConsulMoves[prefix], Strong: t.Name(), Prefix: prefix})
+	}
+	if len(mounts) > 0 {
+		return mounts, nil
+	}
+	recorded, err := recordedMounts(ctx, t.Conn, "") // a node of version 0.5 tells only administrators
 	for _, m := range recorded {
 		if m.Strong == t.Name() {
 			mounts = append(mounts, Mount{Keyspace: m.Keyspace, Strong: m.Strong, Prefix: m.Prefix})

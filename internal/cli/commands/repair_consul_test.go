@@ -382,3 +382,32 @@ func TestRestoreKeepsHistoryOfStrongKeyspace(t *testing.T) {
 		admin.run("export --all").expect(t, codeOK, `"history":"9h`)
 	})
 }
+
+func TestPruneKeepsPrefixOfOldExportWithoutAdmin(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, newClient := newSecuredConsulBed(t, bed)
+		admin.run("put consul/app/a kept")
+		admin.run("put consul/other 1")
+		admin.move(true)
+		header := fmt.Sprintf(`{"format":"meshkv-export/1","keyspace":"consul","node":"host-1","at":%q}`, time.Now().Add(-3*time.Hour).Format(time.RFC3339))
+		_, rest, _ := strings.Cut(admin.run("export consul").stdout, "\n")
+		admin.move(false)
+		admin.run("keyspace thaw config") // deletes the mount
+		for _, b := range []*consulBed{newClient("--read consul --write consul"), admin} {
+			b.run("put consul/new 1")
+			b.run("import consul --prune --force "+writeFile(t, header+"\n"+rest)).expect(t, codeOK, "1 deleted", `skipped the keys under "app/"`)
+			b.run("get consul/app/a").expect(t, codeOK, "kept")
+		}
+	})
+}
+
+func TestRestoreOfRemovedKeyspaceLeavesServedPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, _ := newSecuredConsulBed(t, bed)
+		admin.run("put consul/app/a 1")
+		admin.move(true)
+		admin.run("keyspace rm consul --yes")
+		admin.now()
+		admin.run("keyspace restore consul").expect(t, codeOK, "stay as they are in the eventual keyspace config")
+	})
+}

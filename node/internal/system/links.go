@@ -66,6 +66,20 @@ func (r *Registry) EndLinks(ctx context.Context, g Generation) error {
 	return nil
 }
 
+// ConsulMoves returns client.KeyspaceInfo.ConsulMoves for a strong keyspace.
+func (r *Registry) ConsulMoves(strong string) map[string]string {
+	moves := make(map[string]string)
+	for _, l := range r.Links(strong) {
+		if l.Origin == strong && l.Prefix != "" {
+			moves[l.Prefix] = l.Copy
+		}
+	}
+	if len(moves) == 0 {
+		return nil
+	}
+	return moves
+}
+
 // Links returns the links that involve a keyspace, including those of the mounts. It skips
 // malformed records.
 func (r *Registry) Links(keyspace string) (links []Link) {
