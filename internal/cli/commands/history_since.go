@@ -61,6 +61,9 @@ func (a *app) getAt(ctx context.Context, keyspace, key string, when momentFlag) 
 		if err == nil && p.Entry == nil { // the answer of one node, with --member
 			err = client.ErrNotFound
 		}
+		if errors.Is(err, client.ErrNotFound) {
+			a.note(notes.ServedElsewhere(ctx, c, keyspace, key, when.time(p)))
+		}
 		if err != nil {
 			return fmt.Errorf("get %s: %w", display.Printable(keyspace+"/"+key), err)
 		}
@@ -89,9 +92,10 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 	defer closer.Close()
 	t, groups := display.NewTable(a.stdout), burst.NewGrouper(keyspace, maxBursts)
 	collapse := limit == 0 && isTerminal(a.stdout)
+	moves := notes.LookupMoves(ctx, conn, keyspace, prefix, since)
 	var page client.Past
 	var undoable time.Time // no undo reverts a change before this time
-	n, collapsed := 0, 0
+	n, moved, collapsed := 0, 0, 0
 	for more := true; more; more = page.Next != "" && (limit == 0 || n < limit || groups.Open()) {
 		o := client.PastOptions{Moment: since, Cursor: page.Next, Limit: max(limit-n, 0)}
 		if page, err = reply.Document[client.Past](conn.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: prefix, Past: &o})); err != nil {
@@ -105,13 +109,23 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 			if n++; n == 1 && a.output == formatTable {
 				t.Row("TIME", "KEY", "ORIGIN", "OLD", "NEW")
 			}
+			byMove := moves.Made(c) // no undo reverts that, so it belongs to no burst
 			switch {
 			case limit > 0 && n > limit: // the command for a burst needs its start
-				groups.Extend(c)
+				if !byMove {
+					groups.Extend(c)
+				}
 			case a.output == formatJSON:
 				err = display.WriteJSON(a.stdout, c)
 			case a.output == formatRaw:
 				_, err = fmt.Fprintln(a.stdout, display.Printable(c.Key))
+			case byMove:
+				if moved++; moved > maxBurstRows && collapse {
+					collapsed++
+					continue
+				}
+				c.Client, c.Origin = "", "(move)"
+				printChange(t, c)
 			case groups.Add(c) > maxBurstRows && collapse:
 				collapsed++
 			default:
@@ -129,6 +143,9 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 		fmt.Fprintf(a.stderr, "meshkv: %s more changes of these bursts are not shown; --limit or a pipe lists them\n", display.Thousands(collapsed))
 	}
 	a.printBursts(slices.DeleteFunc(groups.Bursts(page), func(b burst.Burst) bool { return b.First.Before(undoable) }))
+	for _, note := range moves.Notes {
+		a.note(note)
+	}
 	if page.Gap != "" {
 		return &usererr.Error{Cause: client.ErrCompacted, Text: "history: changes may be missing: " + page.Gap}
 	}

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -151,6 +152,122 @@ func TestUndoOfConsulKeysIgnoresEarlierCopy(t *testing.T) {
 			b.write("app/a=2:2")
 			b.run(command + since)
 			b.want("app/a=1:1")
+		}
+	})
+}
+
+// advised returns the command that r names after the given words.
+func (b *consulBed) advised(r result, words string) string {
+	b.t.Helper()
+	advice := regexp.MustCompile(words + `.*: meshkv (.*)`).FindStringSubmatch(r.stderr)
+	if advice == nil {
+		b.t.Fatalf("no advice in %s", r.stderr)
+	}
+	return advice[1]
+}
+
+func TestUndoOfCopyNamesRepairOfConsulKeys(t *testing.T) {
+	for _, thaw := range []bool{false, true} {
+		t.Run(fmt.Sprint("thaw=", thaw), func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/db/a=1:1 app/web=1:2")
+				b.move(true)
+				since := b.now()
+				b.write("app/db/a=bad:3 app/web=2:4")
+				b.move(false)
+				if thaw {
+					b.run("keyspace thaw config")
+				}
+				r := b.run("undo config/db/ --since " + since)
+				r.expect(t, codeOK, "1 put", "changes only the copy")
+				b.followAdvice(r)
+				b.want("app/db/a=1:1 app/web=2:4")
+
+				since = b.now()
+				b.write("app/db/a=bad:3")
+				r = b.run("undo config/db/ --since " + since)
+				if !thaw {
+					b.run(b.advised(r, "To repair"))
+					b.want("app/db/a=1:1 app/web=2:4")
+				} else if strings.Contains(r.stderr, "warning") {
+					t.Errorf("an ordinary keyspace gets a warning: %s", r.stderr)
+				}
+			})
+		})
+	}
+}
+
+func TestRollbackBeyondMoveListsStaleKeys(t *testing.T) {
+	for _, command := range []string{"keyspace rollback config --to ", "undo config --since "} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1")
+				for _, key := range []string{"a", "stale", "~meshkv/other"} {
+					b.run("put config/" + key + " old")
+				}
+				since := b.now()
+				b.run("del --prefix --yes config/")
+				b.now()
+				b.move(true)
+				b.now()
+				b.write("app/a=2:2")
+				r := b.run(command + since)
+				b.want("app/a=1:1")
+				if !regexp.MustCompile(`skip +stale .*beyond a move`).MatchString(r.stdout) {
+					t.Errorf("the stale key is not listed:\n%s", r.stdout)
+				}
+				b.run("get config/~meshkv/other").expect(t, codeOK, "old")
+			})
+		})
+	}
+}
+
+func TestReadsOfPastNameKeyspaceOfConsulPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/db/a=1:1")
+		since := b.now()
+		b.move(true)
+		moved := b.now()
+		b.write("app/db/a=second:2")
+		at := b.now()
+		for _, back := range []bool{false, true} {
+			if back {
+				b.move(false)
+			}
+			r := bed.command("get", "consul/app/db/a", "--at", at, "--addr", b.api).run()
+			r.expect(t, codeNotFound)
+			b.run(b.advised(r, "was in keyspace config")).expect(t, codeOK, "second")
+			for _, start := range []string{since, moved} {
+				r = b.run("history consul/app/db/ --since " + start)
+				if strings.Contains(r.stderr, "meshkv undo") || start == since && !strings.Contains(r.stdout, "(move)") {
+					t.Errorf("the move looks like a client's change:\n%s%s", r.stdout, r.stderr)
+				}
+				b.run(b.advised(r, "for the changes there")).expect(t, codeOK, "second")
+			}
+		}
+		b.now()
+		b.write("app/db/a")
+		b.run("history consul/app/db/ --since "+since).expect(t, codeOK, "meshkv undo consul/app/db/a")
+	})
+}
+
+func TestAdviceForMovedPrefixKeepsSelection(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1 ap=1:0")
+		since := b.now()
+		b.write("app/a=2:2")
+		b.move(true)
+		b.run("keyspace rollback consul --dry-run --nx-keys --to "+since).expect(t, codeOK, "--nx-keys --dry-run")
+		b.run("undo consul --merge --since "+since).expect(t, codeOK, "--merge")
+		if r := b.run("undo consul/ap --exact --since " + since); strings.Contains(r.stderr, "warning") {
+			t.Errorf("a key outside the prefix gets a warning: %s", r.stderr)
+		}
+		if r := b.run("undo consul/app/ --since " + since); strings.Contains(r.stdout, "repeat the command") {
+			t.Errorf("the reason leads back to the same command: %s", r.stdout)
 		}
 	})
 }

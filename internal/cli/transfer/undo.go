@@ -126,6 +126,7 @@ type undoer struct {
 	sparesMoves bool   // as in undo.Result
 	movedFrom   string // as in undo.Result
 	movedMs     int64  // as in undo.Result
+	returnedTo  string // as in undo.Result
 }
 
 func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (client.Past, error) {
@@ -166,6 +167,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		if p.Node == "" {
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
 			u.sparesMoves, u.movedFrom, u.movedMs = page.Undo.SparesMoves, page.Undo.MovedFrom, page.Undo.MovedMs
+			u.returnedTo = page.Undo.ReturnedTo
 			p.To, p.Node, p.Planned = page.At.UTC(), page.Node, page.Now.UTC()
 		}
 		p.add(page)

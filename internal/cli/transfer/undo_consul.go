@@ -58,6 +58,15 @@ func (u *undoer) checkMoves(ctx context.Context, o *UndoOptions, followed consul
 	if !u.sparesMoves {
 		return u.refuseMove(ctx, followed)
 	}
+	under := o.Prefix
+	if under == consulmount.FolderKey {
+		under = ""
+	} else if strings.HasPrefix(under, consulmount.Reserved) { // no Consul key is selected
+		return nil
+	}
+	if u.returnedTo != "" {
+		return u.noteCopy(ctx, *o, under)
+	}
 	mount := followed
 	if u.movedFrom != "" {
 		mount.Keyspace = u.Name()
@@ -66,11 +75,21 @@ func (u *undoer) checkMoves(ctx context.Context, o *UndoOptions, followed consul
 	if mount.Prefix == "" {
 		return nil
 	}
-	under := o.Prefix
-	if under == consulmount.FolderKey {
-		under = ""
-	}
 	return u.noteEarlierPlace(ctx, mount, under, u.movedFrom != "")
+}
+
+// noteCopy tells the user how to repair Consul's keys, of which o selects only a copy.
+func (u *undoer) noteCopy(ctx context.Context, o UndoOptions, under string) error {
+	var m consulmount.Mount
+	m.Strong, m.Prefix, _ = strings.Cut(u.returnedTo, "/")
+	advice, elsewhere, err := u.adviseEarlierPlace(ctx, m, under)
+	if err != nil || !elsewhere {
+		o.Keyspace, o.Prefix = m.Strong, m.Prefix+under
+		advice = "To repair their keys, run: " + o.command()
+	}
+	u.Conn.Notef("warning: the Consul prefix %q has moved back to keyspace %s, so this changes only the copy in %s, which Consul's clients do not read. %s",
+		m.Prefix, m.Strong, u.Name(), advice)
+	return ctx.Err()
 }
 
 // refuseMove fails if a plan of version 0.5 may delete the keys that a move has copied.
@@ -94,6 +113,9 @@ func (u *undoer) refuseMove(ctx context.Context, followed consulmount.Mount) err
 func (u *undoer) noteFences(ctx context.Context, o *UndoOptions) error {
 	for _, prefix := range u.request.Fences {
 		mount := consulmount.Mount{Strong: u.Name(), Prefix: string(prefix)}
+		if o.Request.OneKey && !strings.HasPrefix(o.Prefix, mount.Prefix) {
+			continue
+		}
 		known, err := u.findServing(ctx, &mount)
 		switch {
 		case err != nil:
@@ -139,10 +161,10 @@ func (o *UndoOptions) command() string {
 		return display.Timestamp(at)
 	}
 	q, since := &o.Request, moment(o.Since.At, o.Since.Ago)
-	if q.Rollback {
-		return fmt.Sprintf("meshkv keyspace rollback %s --prefix=%s --to %s", o.Keyspace, display.ShellQuote(o.Prefix), since)
-	}
 	words := []string{"meshkv undo", o.Address(), "--since", since}
+	if q.Rollback {
+		words = []string{"meshkv keyspace rollback", o.Keyspace, "--prefix=" + display.ShellQuote(o.Prefix), "--to", since}
+	}
 	add := func(set bool, args ...string) {
 		if set {
 			words = append(words, args...)
@@ -154,6 +176,8 @@ func (o *UndoOptions) command() string {
 	add(q.Node != "", "--node", display.ShellQuote(q.Node))
 	add(q.Only == undo.Delete, "--deletes")
 	add(q.Late, "--late")
+	add(q.Merge, "--merge")
+	add(q.NXKeys, "--nx-keys")
 	add(o.DryRun, "--dry-run")
 	return strings.Join(words, " ")
 }
@@ -162,18 +186,27 @@ func (o *UndoOptions) command() string {
 // of the period, if the prefix has moved since. m.Keyspace is empty if the strong keyspace has them
 // now. moved is true if the plan has found a move.
 func (u *undoer) noteEarlierPlace(ctx context.Context, m consulmount.Mount, under string, moved bool) error {
+	const lead = "warning: the Consul prefix %q has been in another keyspace during this period, and this skips the changes that were made there"
+	switch advice, elsewhere, err := u.adviseEarlierPlace(ctx, m, under); {
+	case err != nil && moved: // the undo of an eventual keyspace needs no server
+		u.Conn.Notef(lead+"; its keys from the start cannot be read: %s", m.Prefix, display.Printable(err.Error()))
+	case err == nil && (elsewhere || moved):
+		u.Conn.Notef(lead+". %s", m.Prefix, advice)
+	}
+	return ctx.Err()
+}
+
+// adviseEarlierPlace returns the advice of noteEarlierPlace, and whether the prefix was in another
+// keyspace at the start of the period than now.
+func (u *undoer) adviseEarlierPlace(ctx context.Context, m consulmount.Mount, under string) (advice string, elsewhere bool, err error) {
 	strong := bulk.Target{Conn: u.Conn, Keyspace: client.NewKeyspace(u.Conn, m.Strong), Strong: u.Conn.Strong(m.Strong)}
 	start := u.since.At
 	if !u.request.Rollback { // an undo also reverts the changes at that very time
 		start = start.Add(-time.Millisecond)
 	}
 	fences, err := strong.FencesAt(ctx, client.Past{At: start})
-	const lead = "warning: the Consul prefix %q has been in another keyspace during this period, and this skips the changes that were made there"
-	if err != nil { // the undo of an eventual keyspace needs no server
-		if moved {
-			u.Conn.Notef(lead+"; its keys from the start cannot be read: %s", m.Prefix, display.Printable(err.Error()))
-		}
-		return ctx.Err()
+	if err != nil {
+		return "", false, err
 	}
 	place := func(eventual string) string {
 		switch {
@@ -188,13 +221,11 @@ func (u *undoer) noteEarlierPlace(ctx context.Context, m consulmount.Mount, unde
 	if i := slices.IndexFunc(fences, func(f bulk.Fence) bool { return f.Prefix == m.Prefix && f.Phase != consulmount.InStrong }); i >= 0 {
 		source = place(fences[i].Keyspace)
 	}
-	switch destination := place(m.Keyspace); {
-	case source == destination && !moved:
-	case u.request.OneKey:
-		u.Conn.Notef(lead+". To see the value from the start, run: meshkv get %s --at %s", m.Prefix, source, at)
-	default:
-		u.Conn.Notef(lead+". To give the selected keys their values from the start, whoever has changed them since, run: meshkv export %s --at %s > FILE && meshkv import %s FILE",
-			m.Prefix, source, at, destination)
+	destination := place(m.Keyspace)
+	advice = fmt.Sprintf("To give the selected keys their values from the start, whoever has changed them since, run: meshkv export %s --at %s > FILE && meshkv import %s FILE",
+		source, at, destination)
+	if u.request.OneKey {
+		advice = fmt.Sprintf("To see the value from the start, run: meshkv get %s --at %s", source, at)
 	}
-	return nil
+	return advice, source != destination, nil
 }

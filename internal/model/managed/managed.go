@@ -30,8 +30,8 @@ const (
 	ConsulCopiesKey = "~meshkv/consul-copies"
 )
 
-// Moved is the reason for leaving alone what a move of a Consul prefix has written.
-const Moved undo.Reason = "a move of the Consul prefix has written it; for the time before the move, repeat the command with the key's name in the strong keyspace"
+// Moved is the reason for leaving alone what a move of a Consul prefix has written, or what was gone by then.
+const Moved undo.Reason = "a move of the Consul prefix has written it, or came after its change; no undo reaches back beyond a move"
 
 // consulSemaphore is the value of Flags with which Consul's clients mark the keys of a semaphore.
 // The key that lists the holders has no lease session.

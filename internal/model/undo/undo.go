@@ -127,6 +127,9 @@ type Result struct {
 	// MovedMs is then the Unix time at which the last move ended.
 	MovedFrom string
 	MovedMs   int64
+	// ReturnedTo is "STRONG/PREFIX" if the keyspace is the frozen copy of that Consul prefix, or if
+	// the prefix has left it during the period.
+	ReturnedTo string
 }
 
 // A Key is what an undo does with one key.

@@ -19,7 +19,7 @@ import (
 // zero value does nothing.
 type consulUndo struct {
 	scan   *consulScan // nil if the keyspace has never served a prefix
-	spared bool        // a move has made a selected change of the current key
+	spared bool        // the undo leaves a selected change of the current key alone
 	// fields maps the fields of consulmount.FlagsKey to the keys of the page whose flags are reverted.
 	// It is nil if there are no flags to revert, or if the undo covers that map like any other key.
 	fields map[string]flaggedKey
@@ -37,6 +37,9 @@ func (u *undoer) openConsul(ctx context.Context) error {
 		return nil
 	}
 	mount, err := u.keeper.cfg.Replicas.Mount(ctx, u.call.Keyspace)
+	if !mount.Routes() {
+		u.result.ReturnedTo = u.returnedTo()
+	}
 	if err != nil || mount.State == "" && len(u.source.Cells(consulmount.CopiesKey)) == 0 {
 		return err
 	}
@@ -54,11 +57,37 @@ func (u *undoer) openConsul(ctx context.Context) error {
 	return nil
 }
 
-// spares reports whether a move may have made the selected change s, and remembers that for note.
+// returnedTo returns undo.Result.ReturnedTo for a keyspace that serves no prefix. It reads the links,
+// because a thaw deletes the mount.
+func (u *undoer) returnedTo() string {
+	for _, l := range u.keeper.cfg.Registry.Links(u.call.Keyspace) {
+		served := l.Copy == u.call.Keyspace && l.Prefix != "" && l.Destroyed == nil
+		if served && (l.State == consulmount.Returned || l.At.UnixMilli() >= u.sinceMs) {
+			return l.Origin + "/" + l.Prefix
+		}
+	}
+	return ""
+}
+
+// spares reports whether the undo leaves the selected change s alone, and remembers that for note.
+// It does if a move may have made s. It also does if s has removed a value before the last move:
+// Consul's clients did not have that value when the prefix came, but would see it now.
 func (c *consulUndo) spares(s *undolog.Step) bool {
-	byMove := c.scan != nil && slices.ContainsFunc(c.scan.moves, func(p period) bool { return p.fromMs <= s.AtMs && s.AtMs <= p.toMs })
-	c.spared = c.spared || byMove
-	return byMove
+	if c.scan == nil || len(c.scan.moves) == 0 {
+		return false
+	}
+	byMove := slices.ContainsFunc(c.scan.moves, func(p period) bool { return p.fromMs <= s.AtMs && s.AtMs <= p.toMs })
+	stale := c.scan.mount.Routes() && s.AtMs <= c.scan.moves[0].toMs && slices.ContainsFunc(s.Removed, isConsulValue)
+	c.spared = c.spared || byMove || stale
+	return byMove || stale
+}
+
+// isConsulValue reports whether Consul's clients see a cell of a keyspace that serves a prefix.
+func isConsulValue(c *crdt.Cell) bool { return c.Kind == crdt.KindRegister && !isInternal(c.Key) }
+
+// isInternal reports whether a key has a name that no Consul key is stored under.
+func isInternal(key string) bool {
+	return key != consulmount.FolderKey && strings.HasPrefix(key, consulmount.Reserved)
 }
 
 // note takes the plan of a key, and lists the key if the undo spares one of its changes.
@@ -67,7 +96,7 @@ func (c *consulUndo) note(k *plannedKey, steps *stepNotes) {
 	if c.fields != nil && steps.selected && reverted {
 		c.fields[consulmount.Field(k.Key)] = flaggedKey{k.Key, k.Exists && k.Action == "" && !steps.written}
 	}
-	if c.spared && k.Skipped == "" && !strings.HasPrefix(k.Key, consulmount.Reserved) {
+	if c.spared && k.Skipped == "" && !isInternal(k.Key) {
 		k.Skipped = managed.Moved
 	}
 	c.spared = false
