@@ -95,6 +95,8 @@ type PastChange struct {
 	// Client is the authenticated client that made the change; empty if there is none, or if it
 	// is unknown. The writes of 'meshkv undo' have a name that ends with "undo-" and an ID.
 	Client string `msgpack:",omitempty"`
+	// RestoresKeyspace is true if the change has restored a removed keyspace. No undo reverts it.
+	RestoresKeyspace bool `msgpack:",omitempty"`
 }
 
 // A PastValue is the value of a key before or after a [PastChange].

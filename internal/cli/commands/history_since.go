@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/notes"
@@ -103,7 +102,7 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 		}
 		undoable = laterOf(undoable, page.From)
 		for _, c := range page.Changes {
-			if strings.HasSuffix(c.Client, author.Restore) { // the restore of the removed keyspace
+			if c.RestoresKeyspace {
 				undoable = laterOf(undoable, c.Time.Add(time.Millisecond))
 			}
 			if n++; n == 1 && a.output == formatTable {

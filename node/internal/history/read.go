@@ -229,10 +229,8 @@ func (r *reader) addVisible(c undolog.Change) {
 		return
 	}
 	name, marked := c.Author.SplitClient()
-	if marked && r.restoresKeyspace(c.Author, func(atMs int64) bool { return c.AtMs < atMs }) {
-		name = c.Author.Client // tells the client that no undo reverts this
-	}
 	change := client.PastChange{Key: c.Key, Time: time.UnixMilli(c.AtMs), Old: old, New: updated, Client: name, Origin: r.nodeOf(c.Author, c.Writer)}
+	change.RestoresKeyspace = marked && r.restoresKeyspace(c.Author, func(atMs int64) bool { return c.AtMs < atMs })
 	written := after.Version != before.Version && (old == nil || !after.Modified.Before(before.Modified))
 	if c.Author.Node == "" && after.Origin != "" && written {
 		change.Origin = after.Origin
