@@ -157,7 +157,7 @@ func (n *Node) executeErasure(ctx context.Context, c *client.Call, fromPeer bool
 		if strings.Contains(c.Key, "/") {
 			return nil, n.removed.MarkRestored(c)
 		}
-		return nil, n.eraser.RecordCopy(ctx, c.Key, c.Keyspace, len(c.Value) > 0)
+		return nil, n.eraser.RecordCopy(ctx, c.Key, c.Keyspace)
 	case client.OpErasure:
 		if fromPeer {
 			return client.Erasure{Nodes: []client.ErasureNode{n.eraser.Progress(c.Key)}}, nil

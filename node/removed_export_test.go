@@ -46,3 +46,9 @@ func KnowsReservations(ctx context.Context, n *Node, generation, source string) 
 	}
 	return false
 }
+
+// BeginRelease does what a release of a reservation does before it frees the blocks of a pool.
+func BeginRelease(n *Node, keyspace, name string) error {
+	e, _ := n.strong.Entry(keyspace)
+	return n.removed.Reservations(keyspace, e.Keyspace.Gen).Release(name)
+}

@@ -203,3 +203,62 @@ func TestReleaseOfReservationNeedsPermissionAndWakesWaiter(t *testing.T) {
 		}
 	})
 }
+
+// withReservedBlock runs test when the block 1 of the pool ks/ids is reserved.
+func withReservedBlock(t *testing.T, test func(t *testing.T, m *nodetest.Machine, call func(client.StrongCall) client.StrongReply)) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Form(nodetest.Shape{Servers: 1})[0]
+		call := func(c client.StrongCall) client.StrongReply {
+			r, err := m.Node.StrongCall(t.Context(), "ks", &c)
+			if err != nil {
+				t.Error(err)
+			}
+			return r
+		}
+		create := func() {
+			cluster.CreateStrong("ks", 1)
+			call(client.StrongCall{Kind: client.CallDefinePool, Name: "ids", First: 1, Last: 99})
+		}
+		create()
+		session := call(client.StrongCall{Kind: client.CallGrant, TTL: time.Hour.Milliseconds()}).Session
+		call(client.StrongCall{Kind: client.CallAllocate, Name: "ids", Session: session})
+		mustRemove(t, m.Node, "ks")
+		create()
+		test(t, m, call)
+	})
+}
+
+func TestConcurrentCallsOccupyReservedBlockOnce(t *testing.T) {
+	withReservedBlock(t, func(t *testing.T, m *nodetest.Machine, call func(client.StrongCall) client.StrongReply) {
+		m.Disk.SetDelay(10 * time.Millisecond)
+		var callers sync.WaitGroup
+		for range 10 {
+			callers.Go(func() {
+				if call(client.StrongCall{Kind: client.CallAllocate, Name: "ids"}).First == 1 {
+					t.Error("got the reserved block")
+				}
+			})
+		}
+		callers.Wait()
+		if sessions := call(client.StrongCall{Kind: client.CallSessions}).Sessions; len(sessions) != 1 {
+			t.Errorf("%d sessions were granted for one block", len(sessions))
+		}
+	})
+}
+
+func TestInterruptedReleaseOfReservedBlocksCanBeRepeated(t *testing.T) {
+	withReservedBlock(t, func(t *testing.T, m *nodetest.Machine, call func(client.StrongCall) client.StrongReply) {
+		call(client.StrongCall{Kind: client.CallAllocate, Name: "ids"})
+		if err := node.BeginRelease(m.Node, "ks", "ids"); err != nil {
+			t.Fatal(err)
+		}
+		if holders := call(client.StrongCall{Kind: client.CallLockInfo, Name: "ids"}).Holders; len(holders) != 1 {
+			t.Errorf("got the holders %v, want the reservation", holders)
+		}
+		call(client.StrongCall{Kind: client.CallRelease, Name: "ids"})
+		if first := call(client.StrongCall{Kind: client.CallAllocate, Name: "ids"}).First; first != 1 {
+			t.Errorf("got the block %d, want 1", first)
+		}
+	})
+}

@@ -23,7 +23,8 @@ type RemovedOptions struct {
 	// the name. Default: the one that was removed last.
 	Generation *uint64
 	Mode       client.Mode
-	// AllowStale accepts a copy that lacks writes which the keyspace had when it was removed.
+	// AllowStale accepts a copy that lacks writes which the keyspace had when it was removed, and with
+	// LateWrites, the absence of a replica that an earlier restore has merged.
 	AllowStale bool
 	// NXKeys also restores the keys that SET NX has written with a TTL, which may be locks.
 	NXKeys bool
@@ -118,7 +119,8 @@ func (r *removedRestore) run(ctx context.Context) error {
 	if k.State == StateOccupied && r.opts.Wins == WinsPresent {
 		return nil
 	}
-	defer r.linkHistory(ctx)
+	finish := r.record(ctx)
+	defer finish()
 	if r.removed.Mode == client.ModeEventual {
 		return r.addLateWrites(ctx, k)
 	}
@@ -127,12 +129,20 @@ func (r *removedRestore) run(ctx context.Context) error {
 	return err
 }
 
+// record tells erasures and undos that the writes until finish belong to the restore.
+func (r *removedRestore) record(ctx context.Context) (finish func()) {
+	switch {
+	case r.opts.DryRun:
+		return func() {}
+	case r.opts.As != "":
+		return recordCopy(ctx, r.conn, r.removed.Name, r.opts.As)
+	}
+	return func() { r.linkHistory(ctx) }
+}
+
 // linkHistory makes the history from before the removal readable again, and tells an undo when the restore
 // has ended. A failure is no reason to stop.
 func (r *removedRestore) linkHistory(ctx context.Context) {
-	if r.opts.As != "" || r.opts.DryRun {
-		return
-	}
 	_, err := r.conn.Call(ctx, &client.Call{Op: client.OpRecordCopy, Keyspace: r.name(), Key: pathOf(r.removed)})
 	if err != nil && !reply.IsUnknownOperation(err) { // version 0.5 keeps no such history
 		r.conn.Notef("warning: the history of %s from before its removal stays unreadable: %s", r.name(), display.Printable(err.Error()))

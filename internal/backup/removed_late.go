@@ -48,6 +48,11 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 		defer closeFiles()
 	}
 	r.warnOfAbsent(absent)
+	missing := func(state string) bool { return state != base.Name.State() && replicas[state] == nil }
+	if r.opts.LateWrites && !r.opts.AllowStale && slices.ContainsFunc(r.kept.Merged, missing) {
+		return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
+			"If it is gone for good, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
+	}
 	var baseline, all []*original.Replica
 	states := []string{base.Name.State()} // the base is recorded first, because the others need it
 	for state, replica := range replicas {
@@ -73,6 +78,10 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 }
 
 func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], report *KeyspaceReport) error {
+	if r.opts.LateWrites { // otherwise run does this
+		finish := r.record(ctx)
+		defer finish()
+	}
 	have := t.Contents(ctx)
 	if r.opts.DryRun && !r.opts.LateWrites {
 		have = baseline

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -203,8 +204,11 @@ func isAdminCall(c *client.Call) bool {
 // restore it. It may not push the keyspace's counters ahead of the clock, which could exhaust them.
 // To leave, it must list the copies of removed keyspaces and hand over its own, but it may not read any.
 func anyNodeMayForward(c *client.Call) bool {
+	if c.Op == client.OpHandOverRemoved {
+		return offersEventual(c)
+	}
 	if c.Op != client.OpStartEpoch {
-		return c.Op == client.OpCreateKeyspace || c.Op == client.OpHandOverRemoved || c.Op == client.OpRemovedKeyspaces
+		return c.Op == client.OpCreateKeyspace || c.Op == client.OpRemovedKeyspaces
 	}
 	e := c.Epoch
 	if e == nil || e.Floor != 0 || e.Shadow {
@@ -213,6 +217,16 @@ func anyNodeMayForward(c *client.Call) bool {
 	// Counters advance by less than one per microsecond, so those of a backup are below its
 	// time. The server rejects a time that is in the future.
 	return e.Seen <= uint64(max(0, e.SeenAt.Add(maxCounterLead).UnixMicro()))
+}
+
+// offersEventual reports whether a client.OpHandOverRemoved offers the files of an eventual keyspace. Those
+// of a strong one set the counters of its restore.
+func offersEventual(c *client.Call) bool {
+	var offer struct {
+		Mode  client.Mode `json:"mode"`
+		Locks bool        `json:"locks"`
+	}
+	return c.Past != nil && json.Unmarshal([]byte(c.Past.Cursor), &offer) == nil && offer.Mode == client.ModeEventual && !offer.Locks
 }
 
 // maxCounterLead is how far repeated restores and skewed clocks may have moved the counters of a

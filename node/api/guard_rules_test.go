@@ -78,3 +78,20 @@ func TestRulesOfOperations(t *testing.T) {
 		t.Errorf("only %d operations have a name", named)
 	}
 }
+
+func TestAgentOffersOnlyEventualKeyspaces(t *testing.T) {
+	for offer, allowed := range map[string]bool{
+		`{"name":"ks","mode":"eventual"}`:              true,
+		`{"name":"ks","mode":"strong"}`:                false,
+		`{"name":"ks","mode":"eventual","locks":true}`: false,
+		`{"name":"ks","mode":"eventual","locks":1}`:    false,
+	} {
+		c := &client.Call{Op: client.OpHandOverRemoved, Keyspace: "ks", Past: &client.PastOptions{Cursor: offer}}
+		if err := (&permissions{peer: trust.Member}).checkPeer(c); errors.Is(err, client.ErrDenied) == allowed {
+			t.Errorf("%s from an agent: got %v", offer, err)
+		}
+		if err := (&permissions{peer: trust.Server}).checkPeer(c); err != nil {
+			t.Errorf("%s from a server: got %v", offer, err)
+		}
+	}
+}

@@ -103,10 +103,7 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 	case client.CallAcquire:
 		return s.acquire(ctx, c, q)
 	case client.CallRelease:
-		if c.Token == 0 && s.reservedHolder(c.Name) != nil {
-			return client.StrongReply{}, s.releaseReserved(ctx, c)
-		}
-		return s.simpleCommand(ctx, owned(c, &machine.Release{Name: c.Name, Token: machine.Token(c.Token)}), q)
+		return s.release(ctx, c, q)
 	case client.CallAbort:
 		return s.simpleCommand(ctx, owned(c, &machine.Abort{Name: c.Name, Claim: claimOf(c)}), q)
 	case client.CallProclaim:
@@ -267,7 +264,7 @@ func (s *Space) lockInfo(ctx context.Context, c *client.StrongCall) (client.Stro
 			if c.Wait <= 0 { // a caller that waits is observing an election, and does not need the sessions' origins
 				s.addOrigins(ctx, view, reply.Holders, reply.Waiting)
 				if len(reply.Holders) == 0 {
-					reply.Holders = s.reservedHolder(c.Name)
+					reply.Holders = s.reservedHolder(view, c.Name)
 				}
 			}
 			return reply, nil

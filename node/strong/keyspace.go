@@ -24,6 +24,7 @@ type Space struct {
 	level func(nodes ...string) int
 	// reserved is nil if no keyspace has had the name before; see SetReservations.
 	reserved reservation.Source
+	pools    poolLocks
 }
 
 var _ client.Keyspace = (*Space)(nil)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/reservation"
@@ -78,7 +79,7 @@ func (s *Space) keyReserved(key string) time.Duration {
 }
 
 // reservedHolder describes the reservations of a name as a delayed holder without a session, or returns nil.
-func (s *Space) reservedHolder(name string) []client.LockHolder {
+func (s *Space) reservedHolder(view *machine.View, name string) []client.LockHolder {
 	if s.reserved == nil {
 		return nil
 	}
@@ -89,10 +90,27 @@ func (s *Space) reservedHolder(name string) []client.LockHolder {
 	for _, b := range s.reserved.Blocks(name) {
 		remaining = max(remaining, b.Remaining)
 	}
-	if remaining <= 0 {
+	text := reservedLabel
+	if remaining > 0 {
+		text = fmt.Sprintf("reserved for %s: %s", roundUp(remaining), whyReserved)
+	} else if !hasReservedBlocks(view, name) { // an interrupted release leaves some
 		return nil
 	}
-	return []client.LockHolder{{Mode: client.Exclusive, Delayed: true, Value: fmt.Appendf(nil, "reserved for %s: %s", roundUp(remaining), whyReserved)}}
+	return []client.LockHolder{{Mode: client.Exclusive, Delayed: true, Value: []byte(text)}}
+}
+
+// release executes client.CallRelease. Without a token, it ends the reservations of the name.
+func (s *Space) release(ctx context.Context, c *client.StrongCall, q machine.Request) (client.StrongReply, error) {
+	if c.Token == 0 && s.reserved != nil {
+		view, err := s.view(ctx, false)
+		if err != nil {
+			return client.StrongReply{}, err
+		}
+		if s.reservedHolder(view, c.Name) != nil {
+			return client.StrongReply{}, s.releaseReserved(ctx, c)
+		}
+	}
+	return s.simpleCommand(ctx, owned(c, &machine.Release{Name: c.Name, Token: machine.Token(c.Token)}), q)
 }
 
 // releaseReserved ends the reservations of the name in c. Like revoking another client's session, that

@@ -3,6 +3,7 @@ package strong
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -12,23 +13,48 @@ import (
 // reservedLabel is the label of the blocks that occupyReservedBlocks allocates.
 const reservedLabel = "reserved: " + whyReserved
 
+// poolLocks lets one call at a time occupy or free the reserved blocks of a pool. Otherwise each concurrent
+// call would commit a command for each block.
+type poolLocks struct {
+	held sync.Map // by pool, a chan struct{} that the holder closes
+}
+
+func (l *poolLocks) lock(ctx context.Context, pool string) (unlock func(), err error) {
+	done := make(chan struct{})
+	for {
+		other, held := l.held.LoadOrStore(pool, done)
+		if !held {
+			return func() {
+				l.held.Delete(pool)
+				close(done)
+			}, nil
+		}
+		select {
+		case <-other.(chan struct{}):
+		case <-ctx.Done():
+			return nil, callError(ctx, ctx.Err())
+		}
+	}
+}
+
 // occupyReservedBlocks allocates the reserved blocks of a pool to sessions that nobody renews. The
 // allocator then avoids them like any other block, until their reservations end.
 func (s *Space) occupyReservedBlocks(ctx context.Context, name string) error {
-	if s.reserved == nil {
+	if s.reserved == nil || len(s.reserved.Blocks(name)) == 0 {
 		return nil
 	}
-	blocks := s.reserved.Blocks(name)
-	if len(blocks) == 0 {
-		return nil
+	unlock, err := s.pools.lock(ctx, name)
+	if err != nil {
+		return err
 	}
+	defer unlock()
 	view, err := s.view(ctx, false)
 	if err != nil {
 		return err
 	}
 	pool := view.Pool(name)
 	sessions := make(map[time.Duration]machine.LeaseID)
-	for _, b := range blocks {
+	for _, b := range s.reserved.Blocks(name) { // they may have been released meanwhile
 		if pool == nil || b.First > pool.Last || b.First+b.Size-1 < pool.First {
 			continue
 		}
@@ -49,7 +75,7 @@ func (s *Space) occupyReservedBlocks(ctx context.Context, name string) error {
 		}
 		block := &machine.Allocate{Pool: name, Exact: true, At: first, Size: last - first + 1, Session: sessions[ttl], Label: reservedLabel}
 		_, err := s.do(ctx, block, machine.Request{})
-		// A concurrent call may have been faster, and the session may have outlasted the reservation.
+		// Another server may have been faster, and the session may have outlasted the reservation.
 		if err != nil && !errors.Is(err, client.ErrPoolExhausted) && !errors.Is(err, client.ErrSessionLost) {
 			return err
 		}
@@ -59,6 +85,11 @@ func (s *Space) occupyReservedBlocks(ctx context.Context, name string) error {
 
 // freeReservedBlocks reverses occupyReservedBlocks.
 func (s *Space) freeReservedBlocks(ctx context.Context, name string) error {
+	unlock, err := s.pools.lock(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	view, err := s.view(ctx, false)
 	if err != nil {
 		return err
@@ -70,4 +101,13 @@ func (s *Space) freeReservedBlocks(ctx context.Context, name string) error {
 		return err == nil
 	})
 	return err
+}
+
+// hasReservedBlocks reports whether freeReservedBlocks has anything to free.
+func hasReservedBlocks(view *machine.View, name string) (found bool) {
+	view.Allocations(name, 0, func(a *machine.Allocation) bool {
+		found = a.Label == reservedLabel
+		return !found
+	})
+	return found
 }

@@ -95,6 +95,7 @@ func TestErasureNamesCopies(t *testing.T) {
 		{"removed in both modes, history off", twice + "keyspace rm ks; keyspace create ks --mode strong; put ks/k SECRET; keyspace rm ks; " +
 			"keyspace create ks --mode strong; put ks/other kept", "keyspace set ks --history 0", "erase ks --removed", "ks/other"},
 		{"restored under another name", twice + "keyspace restore ks --as old", "erase ks/k", "del old/k; erase old/k", "ks/other"},
+		{"restored twice", twice + "keyspace restore ks --as old; keyspace restore ks --as old --wins missing", "erase ks/k", "del old/k; erase old/k", "ks/other"},
 		{"restored, by the new name", twice + "keyspace restore ks --as old; del old/k", "erase old/k", "erase ks/k", "ks/other"},
 		{"restored, strong", "keyspace create ks --mode strong; " + twice + "keyspace restore ks --as old", "erase ks/k", "del old/k; erase old/k", "ks/other"},
 		{"restored and rotated, strong", "keyspace create ks --mode strong; " + twice + "keyspace restore ks --as old; put old/k kept", "erase ks/k", "erase old/k", "old/k"},
@@ -229,4 +230,23 @@ func TestRecordCopyRequiresPermissionOnOrigin(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestErasureNamesCopiesOfLateWrites(t *testing.T) {
+	for _, when := range []string{"during the restore", "later"} {
+		t.Run(when, func(t *testing.T) {
+			removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+				restore := "keyspace restore ks --as old"
+				if when == "later" {
+					remover.do(restore)
+					restore += " --late-writes"
+				}
+				heal()
+				remover.do(restore)
+				for _, key := range []string{"theirs", "new"} {
+					remover.expect("erase ks/"+key+" --yes", codeOK, "meshkv del old/"+key)
+				}
+			})
+		})
+	}
 }

@@ -294,3 +294,14 @@ func TestReservedLockCanBeListedAndReleased(t *testing.T) {
 		}
 	})
 }
+
+func TestLateWritesNeedEveryMergedReplica(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
+		heal()
+		remover.do("keyspace restore ks")
+		cutOff.m.Stop()
+		nodetest.Settle(time.Minute)
+		remover.expect("keyspace restore ks --late-writes", codeUnavailable, "(?s)"+cutOff.m.Name()+".*--allow-stale")
+		remover.do("keyspace restore ks --late-writes --allow-stale")
+	})
+}

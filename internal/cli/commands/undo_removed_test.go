@@ -139,3 +139,34 @@ func TestUndoKeepsRestoreOfRemovedKeyspace(t *testing.T) {
 		server.values("a=good beat=1")
 	})
 }
+
+func TestUndoKeepsUnmarkedRestoreThatWasRepeated(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, strong bool) {
+		server.do("put ks/a good")
+		early := pause()
+		server.do("keyspace rm ks")
+		if strong {
+			server.do("keyspace create ks --mode strong")
+		}
+		server.do("put ks/a good") // as a restore by version 0.5 writes it
+		pause()
+		server.do("keyspace restore ks --wins missing")
+		nodetest.Settle(10 * time.Second)
+		agent.do("put ks/b bad")
+		pause()
+		agent.expect("undo ks --since "+early, codeError, `skip +a .*may have been restored`)
+		server.values("a=good")
+	})
+}
+
+func TestUndoKeepsLateWrites(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		remover.do("keyspace restore ks")
+		heal()
+		before := pause()
+		remover.do("keyspace restore ks --late-writes")
+		pause()
+		remover.expect("undo ks --since "+before, codeOK, `skip +new .*may have been restored`)
+		remover.expect("get ks/new", codeOK, "^late")
+	})
+}

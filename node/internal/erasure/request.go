@@ -141,9 +141,9 @@ func (e *Eraser) DropRemovals(ctx context.Context, x *system.Erasure) (client.Er
 	return e.Report(ctx, x), nil
 }
 
-// RecordCopy executes client.OpRecordCopy, which a restore calls before its first write, and again with
-// finished set after its last.
-func (e *Eraser) RecordCopy(ctx context.Context, origin, target string, finished bool) error {
+// RecordCopy executes client.OpRecordCopy, which a restore calls before its first write, and again after
+// its last. A live link keeps its start, because the values that an earlier run has copied may still be there.
+func (e *Eraser) RecordCopy(ctx context.Context, origin, target string) error {
 	if err := errors.Join(system.CheckUserName(strings.TrimSuffix(origin, client.EventualSuffix)), system.CheckUserName(target)); err != nil {
 		return err
 	}
@@ -152,7 +152,7 @@ func (e *Eraser) RecordCopy(ctx context.Context, origin, target string, finished
 	}
 	link := system.Link{Origin: origin, Copy: target}
 	for _, begun := range e.cfg.Registry.Links(target) {
-		if finished && begun.Origin == origin && begun.Prefix == "" && begun.Destroyed == nil {
+		if begun.Origin == origin && begun.Prefix == "" && begun.Destroyed == nil {
 			link.Since = begun.Since
 		}
 	}

@@ -44,8 +44,8 @@ type undoer struct {
 	keys    []plannedKey
 	large   *largeKey // the last of keys, if the page writes only a part of it
 	consul  consulUndo
-	// spansRemoval is true if the period reaches back to a removed keyspace with the same name, and the
-	// history would not have marked its restore. Any change that creates a value may then be that restore.
+	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. Any change
+	// that creates a value before the last restore has ended may then be a restore that the history has not marked.
 	spansRemoval bool
 }
 
@@ -72,7 +72,7 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.request.Rollback {
 		u.sinceMs++
 	}
-	if reach, ok := r.log.Reach(); ok && u.sinceMs < reach.Start.ToMs && r.restoredMs == 0 {
+	if reach, ok := r.log.Reach(); ok && u.sinceMs < reach.Start.ToMs {
 		agedOut := reach.Trimmed && !reach.Evicted // a large restore may have evicted its own start
 		u.spansRemoval = !agedOut && k.reusesName(idOf(r.log))
 	}
@@ -264,7 +264,8 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 // mayRestore reports whether s may be part of the restore of a removed keyspace.
 func (u *undoer) mayRestore(s *undolog.Step) bool {
 	madeBefore := func(atMs int64) bool { return s.AtMs < atMs || s.MadeBefore(atMs) }
-	return len(s.Removed) == 0 && (u.spansRemoval || u.restoresKeyspace(s.Author, madeBefore))
+	unmarked := u.spansRemoval && (u.restoredMs == 0 || madeBefore(u.restoredMs+restoreSlackMs))
+	return len(s.Removed) == 0 && (unmarked || u.restoresKeyspace(s.Author, madeBefore))
 }
 
 // size estimates how many bytes k takes in a page.

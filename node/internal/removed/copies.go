@@ -153,10 +153,14 @@ func (s *store) begin(f file) bool {
 	return !exists
 }
 
-// save writes or replaces f. If that fails, an existing file stays.
+// save writes or replaces f. An existing file stays if that fails, or if it has more writes, as it may
+// after a concurrent handover.
 func (s *store) save(f file, at position, write func(io.Writer) error) error {
 	s.writing.Lock()
 	defer s.writing.Unlock()
+	if c, _ := s.get(f); c.writes > at.writes {
+		return nil
+	}
 	var memory bytes.Buffer
 	out := &boundedWriter{store: s, to: &memory}
 	var err error

@@ -1,6 +1,7 @@
 package removed
 
 import (
+	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -38,5 +39,19 @@ func TestStoreKeepsLaterOfTwoCopies(t *testing.T) {
 	c, _ := s.get(file{Generation: system.Generation{Name: "jobs", Mode: "strong", Number: 1}})
 	if left, err := os.ReadDir(dir); c.writes != 10 || len(left) != 1 || left[0].Name() != "jobs#strong#1#10#0" {
 		t.Errorf("got %+v and the files %v, %v", c, left, err)
+	}
+}
+
+// Two handovers may both have found that they are better than the node's own copy.
+func TestSaveKeepsBetterCopy(t *testing.T) {
+	s := openStore("", slog.New(slog.DiscardHandler))
+	f := file{Generation: system.Generation{Name: "jobs", Mode: "strong", Number: 1}}
+	for _, writes := range []uint64{1, 10, 9} {
+		if err := s.save(f, position{writes: writes}, func(io.Writer) error { return nil }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if c, _ := s.get(f); c.writes != 10 {
+		t.Errorf("kept the copy with %d writes, want 10", c.writes)
 	}
 }
