@@ -96,7 +96,7 @@ const (
 	OpVerifier Operation = 161 // describes what the node trusts, unless that has the version Call.Key; returns JSON in a []byte
 
 	OpEraseRemoved Operation = 170 // executes Client.EraseRemoved for Call.Keyspace; returns an Erasure
-	OpRecordCopy   Operation = 171 // records that Call.Keyspace is restored from the keyspace Call.Key, or has been if Call.Value is set; see Erasure.Copies. A Call.Key of the form MODE/GENERATION is its own removed predecessor
+	OpRecordCopy   Operation = 171 // records that Call.Keyspace is restored from the keyspace Call.Key; see Erasure.Copies. A Call.Key of the form MODE/GENERATION is its own removed predecessor
 )
 
 // operations describes every operation; package op explains the columns. A new operation

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/model/program"
+	strongprogram "github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -110,8 +110,8 @@ func TestKeyspaceRestoreOfNXKeys(t *testing.T) {
 		server := shell{bed, m}
 		server.do("keyspace create ks --mode strong", "put ks/plain v")
 		for _, key := range []string{"erased", "paid"} {
-			setNX := program.Step{Op: program.OpSet, Key: key, Value: []byte("done"), LockIndex: 1, Expiry: program.Expiry{Kind: program.After, Millis: 3600_000}}
-			if _, err := m.Node.StrongCall(t.Context(), "ks", &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: []program.Step{setNX}}}); err != nil {
+			setNX := strongprogram.Step{Op: strongprogram.OpSet, Key: key, Value: []byte("done"), LockIndex: 1, Expiry: strongprogram.Expiry{Kind: strongprogram.After, Millis: 3600_000}}
+			if _, err := m.Node.StrongCall(t.Context(), "ks", &client.StrongCall{Kind: client.CallProgram, Program: &strongprogram.Program{Steps: []strongprogram.Step{setNX}}}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
-	"github.com/meshkv/meshkv/internal/model/program"
+	strongprogram "github.com/meshkv/meshkv/internal/model/program"
 )
 
 // A consulBed is a single server with a Consul endpoint. Its prefix app/ moves to the keyspace config.
@@ -225,9 +225,9 @@ func TestMoveKeepsKeysBehindRestoredFence(t *testing.T) {
 				b.move(true)
 				b.move(false)
 				b.write("app/a=current:2 app/b=current:3")
-				fence := program.Step{Op: program.OpSet, Key: program.FenceKey + "app/", Value: []byte(`{"keyspace":"config","phase":"in-eventual"}`), LockIndex: program.FenceMark}
+				fence := strongprogram.Step{Op: strongprogram.OpSet, Key: strongprogram.FenceKey + "app/", Value: []byte(`{"keyspace":"config","phase":"in-eventual"}`), LockIndex: strongprogram.FenceMark}
 				conn := bulk.Conn{Caller: bed.dial(b.api, "")}
-				if _, err := conn.StrongCall(t.Context(), "consul", &client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: []program.Step{fence}}}); err != nil {
+				if _, err := conn.StrongCall(t.Context(), "consul", &client.StrongCall{Kind: client.CallProgram, Program: &strongprogram.Program{Steps: []strongprogram.Step{fence}}}); err != nil {
 					t.Fatal(err)
 				}
 				b.move(over)
