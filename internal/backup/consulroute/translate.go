@@ -15,8 +15,6 @@ import (
 // Keys yields keys in byte order. It can be iterated repeatedly.
 type Keys = iter.Seq2[bulk.KeyState, error]
 
-func noKeys(func(bulk.KeyState, error) bool) {}
-
 // filter yields the keys for which keep returns true.
 func filter(keys Keys, keep func(k *bulk.KeyState) bool) Keys {
 	return func(yield func(bulk.KeyState, error) bool) {
