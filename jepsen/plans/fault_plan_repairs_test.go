@@ -344,7 +344,10 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 	return ""
 }
 
-// erase overwrites a key, and erases its past values. No data directory may contain the last one.
+// namedCopy matches the warning about a key in another keyspace that may have an erased value.
+var namedCopy = regexp.MustCompile(`warning: (\S+/\S+) is NOT erased`)
+
+// erase overwrites a key, and erases its past values and the copies that the command names. No data directory may contain the last one.
 func (r *faultRun) erase(s operator.Step) (skipped string) {
 	f, at := r.feature(s.Kind), r.operatorAt(s)
 	secret := operator.Absent
@@ -356,7 +359,13 @@ func (r *faultRun) erase(s operator.Step) (skipped string) {
 		}
 		r.recordWrite(w)
 	}
-	r.succeed(at, "erase", f.path(staticKey), "--yes", "--wait", "30s")
+	erase := func(path string) result { return r.succeed(at, "erase", path, "--yes", "--wait", "30s") }
+	for _, named := range namedCopy.FindAllStringSubmatch(erase(f.path(staticKey)).stderr, -1) {
+		if strings.Contains(erase(named[1]).stdout, "delete the key and erase again") {
+			r.succeed(at, "del", named[1], "--override")
+			erase(named[1])
+		}
+	}
 	for _, n := range r.nodes {
 		for path, data := range n.disk().Snapshot().Files() {
 			if secret != operator.Absent && len(findValue(data, secret)) > 0 {

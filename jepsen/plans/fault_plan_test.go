@@ -45,6 +45,7 @@ var fixedPlans = map[string]string{
 	"an import after a move back":         "open servers=1 agents=1 workloads=consul-prefix backup move-prefix import/consul-prefix+exact",
 	"the flags of a moved Consul prefix":  "open servers=1 agents=1 workloads=consul-prefix undo/consul-prefix+overwrite",
 	"a Consul prefix in a new cluster":    "open servers=1 agents=1 workloads=consul-prefix restore",
+	"erasing the copy of a Consul prefix": "open servers=1 agents=0 workloads=consul-prefix remove/consul-prefix erase/consul-prefix",
 	"repairs beside pushes and locks":     "open servers=1 agents=1 workloads=files,redis-locks undo/files restore-keys/redis-locks+overwrite",
 }
 
