@@ -51,7 +51,7 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	missing := func(state string) bool { return state != base.Name.State() && replicas[state] == nil }
 	if r.opts.LateWrites && !r.opts.AllowStale && slices.ContainsFunc(r.kept.Merged, missing) {
 		return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
-			"If it is gone for good, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
+			"If it is gone permanently, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
 	}
 	var baseline, all []*original.Replica
 	states := []string{base.Name.State()} // the base is recorded first, because the others need it
