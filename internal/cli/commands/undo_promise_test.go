@@ -8,7 +8,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
-// A command promises an undo without reservation exactly if that undo then works.
+// A command promises an undo exactly if that undo then works.
 func TestPromisesOfUndo(t *testing.T) {
 	commands := map[string]struct{ args, promise string }{
 		"del":      {"del --prefix ks/k", "meshkv: 'meshkv undo' can restore"},
@@ -42,16 +42,13 @@ func TestPromisesOfUndo(t *testing.T) {
 						nodetest.Settle(15 * time.Second)
 						r := bed.on(m, strings.Fields(strings.ReplaceAll(c.args, "BEFORE", before))...)
 						r.expect(t, codeOK, want)
-						if trouble == "low disk" { // a gap may cover only some of the changes
-							r.expect(t, codeOK, strings.TrimPrefix(c.promise, "meshkv: "))
-						}
 
 						m.Disk.SetFree(1 << 34)
 						nodetest.Settle(5 * time.Second)
 						bed.on(m, "get", "ks/k").expect(t, codeNotFound)
 						bed.on(m, "undo", "ks", "--since", since, "--yes")
 						restored := bed.on(m, "get", "ks/k").code == codeOK
-						if promised := strings.Contains(r.stderr, c.promise); promised != restored {
+						if promised := strings.Contains(r.stderr, strings.TrimPrefix(c.promise, "meshkv: ")); promised != restored {
 							t.Errorf("promised an undo: %v, restored: %v\n%s", promised, restored, r.stderr)
 						}
 					})

@@ -24,12 +24,16 @@ func Undoable(ctx context.Context, c client.Caller, keyspace, prefix string, beg
 		return "this cannot be undone: " + display.OneLine(err.Error())
 	}
 	start := past.Now.Add(-time.Since(began)).Truncate(time.Millisecond) // began, by the clock of the history
+	recorded := slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return !c.Time.Before(start) })
 	for _, gap := range past.Gaps {
-		if gap.To.After(start) || gap.To.Equal(start) && !gap.From.IsZero() {
+		switch overlaps := gap.To.After(start) || gap.To.Equal(start) && !gap.From.IsZero(); {
+		case !overlaps:
+		case recorded:
 			return "this may not be undoable, because the history lacks the changes " + display.Gap(gap) + "; for what it has recorded, " + promise
+		default:
+			return "this cannot be undone, because the history lacks the changes " + display.Gap(gap)
 		}
 	}
-	recorded := slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return !c.Time.Before(start) })
 	if err != nil || !recorded {
 		return Unconfirmed(promise)
 	}
