@@ -271,3 +271,18 @@ func TestAdviceForMovedPrefixKeepsSelection(t *testing.T) {
 		}
 	})
 }
+
+// A Consul client deletes a key that a native delete has already removed, and thereby only its flags.
+func TestUndoRestoresFlagsThatWereRemovedAfterTheirKey(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/db/a=1:1 app/db/b=1:2")
+		b.move(true)
+		since := b.now()
+		b.run("del --prefix config/db/ --yes")
+		until := b.now()
+		b.write("app/db/a")
+		b.run("undo config/db/ --since "+since+" --until "+until).expect(t, codeOK, "2 put")
+		b.want("app/db/a=1:1 app/db/b=1:2")
+	})
+}

@@ -28,7 +28,8 @@ type consulUndo struct {
 // A flaggedKey is a key with a selected change, which is reverted or has not changed the value.
 type flaggedKey struct {
 	key       string
-	sameValue bool // it exists, and the undo does not write it
+	sameValue bool  // it exists, and the undo does not write it
+	deletedMs int64 // when it was deleted, if the undo recreates it; otherwise 0
 }
 
 // openConsul sets u.consul.
@@ -94,7 +95,11 @@ func isInternal(key string) bool {
 func (c *consulUndo) note(k *plannedKey, steps *stepNotes) {
 	reverted := k.Action != "" || k.Skipped == ""
 	if c.fields != nil && steps.selected && reverted {
-		c.fields[consulmount.Field(k.Key)] = flaggedKey{k.Key, k.Exists && k.Action == "" && !steps.written}
+		flagged := flaggedKey{key: k.Key, sameValue: k.Exists && k.Action == "" && !steps.written}
+		if k.Action == undo.Put && !k.Exists {
+			flagged.deletedMs = steps.selectedMs
+		}
+		c.fields[consulmount.Field(k.Key)] = flagged
 	}
 	if c.spared && k.Skipped == "" && !isInternal(k.Key) {
 		k.Skipped = managed.Moved
@@ -119,7 +124,11 @@ func (u *undoer) planFlags(ctx context.Context) error {
 	k.Key, k.Owner, k.WantOwner = consulmount.FlagsKey, managed.ConsulFlags, managed.ConsulFlags
 	k.Plan = revert.Key(live, func(yield func(revert.Step) bool) {
 		for _, s := range steps {
-			if !yield(revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), ByUndo: isUndo(s.Author.Client), Removed: s.Removed, Added: s.Added}) {
+			orphans, others := u.consul.splitOrphans(&s)
+			if !yield(revert.Step{AtMs: s.AtMs, Choice: revert.Selected, Removed: orphans}) {
+				return
+			}
+			if !yield(revert.Step{AtMs: s.AtMs, Choice: u.choose(&s), ByUndo: isUndo(s.Author.Client), Removed: others, Added: s.Added}) {
 				return
 			}
 		}
@@ -128,6 +137,20 @@ func (u *undoer) planFlags(ctx context.Context) error {
 		u.keys = slices.Insert(u.keys, 0, k)
 	}
 	return nil
+}
+
+// splitOrphans separates the flags that s has removed after their key was deleted from its other removed
+// cells. A native delete leaves the flags, so a later Consul delete removes only them. They must return
+// with their key, although that later delete is not selected.
+func (c *consulUndo) splitOrphans(s *undolog.Step) (orphans, others []*crdt.Cell) {
+	for _, cell := range s.Removed {
+		if k, _ := c.keyOf(cell); len(s.Added) == 0 && k.deletedMs != 0 && s.AtMs >= k.deletedMs {
+			orphans = append(orphans, cell)
+		} else {
+			others = append(others, cell)
+		}
+	}
+	return orphans, others
 }
 
 // keyOf returns the key of the page whose flags a cell of the map holds.

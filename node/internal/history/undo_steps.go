@@ -18,10 +18,11 @@ type stepReader struct {
 }
 
 type stepNotes struct {
-	selected     bool // some change is selected
-	written      bool // an earlier pass of this undo has written the key
-	afterRemoval bool // some change may be the restore of a removed keyspace
-	atStart      int  // see undo.Result, also for the other fields
+	selected     bool  // some change is selected
+	written      bool  // an earlier pass of this undo has written the key
+	afterRemoval bool  // some change may be the restore of a removed keyspace
+	selectedMs   int64 // the time of the newest selected change
+	atStart      int   // see undo.Result, also for the other fields
 	restores     int
 	restoredMs   int64
 }
@@ -53,6 +54,9 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	r.afterRemoval = r.afterRemoval || step.Choice == revert.Unknown && r.undoer.mayRestore(s)
 	r.written = r.written || strings.HasSuffix(s.Author.Client, "undo-"+r.undoer.request.Write.ID)
 	r.selected = r.selected || step.Choice == revert.Selected
+	if step.Choice == revert.Selected {
+		r.selectedMs = max(r.selectedMs, s.AtMs)
+	}
 	if step.Choice == revert.Selected && restores {
 		r.restores++
 		r.restoredMs = max(r.restoredMs, s.AtMs)
