@@ -85,6 +85,7 @@ type record struct {
 	link    *linkState
 	bye     uint64 // ID of the process (incarnation) that announced that it is leaving, or 0
 	stopped uint64 // ID of the process that announced that it has stopped, or 0
+	linked  uint64 // the newest process that has had a link, which serf may not know yet
 	path    paths.Peer
 
 	forceRemoved bool // an operator removed the process removedInc; takes effect once that process has failed

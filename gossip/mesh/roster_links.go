@@ -110,6 +110,7 @@ func (r *roster) linkUp(now time.Time, peer hello, dialed bool) {
 		r.active.stale = true
 	}
 	rec.link = &linkState{peer: peer, dialed: dialed, since: now, wanted: true, live: true}
+	rec.linked = max(rec.linked, peer.inc)
 	rec.path.LinkedAddr = peer.addr
 	rec.path.SetProcess(rec.inc())
 	if rec.restarted() { // the old process has ended, so no refutation will come

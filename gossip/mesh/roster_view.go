@@ -15,7 +15,7 @@ func (r *roster) view(rec *record) Member {
 	m, v := rec.member, liveness.Judge(rec.evidence())
 	m.Status, m.reason = Status(v.Status), v.Reason
 	m.Isolated = v.Reason == liveness.Isolated
-	m.Stopped = rec.hasStopped() && m.Status != StatusLeft
+	m.Stopped = rec.hasStopped() && rec.linked <= rec.stopped && m.Status != StatusLeft
 	if m.Status.listed() && rec.restarted() {
 		m.Inc, m.Addr, m.Level = rec.link.peer.inc, rec.link.peer.addr, rec.link.peer.level
 	}
