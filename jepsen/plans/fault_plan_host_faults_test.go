@@ -42,7 +42,10 @@ func (r *faultRun) injectHostFault(f *fault) (undo func()) {
 		disk := n.disk()
 		disk.SetFree(map[string]int64{lowDisk: 38 << 20, fullDisk: 0}[s.Kind])
 		r.restartIfAsked(s, n)
-		return func() { disk.SetFree(nodetest.DiskSize) }
+		return func() {
+			n.diskFreed.Store(time.Now().UnixNano())
+			disk.SetFree(nodetest.DiskSize)
+		}
 	case memoryLimit:
 		ballast := make([]byte, 64<<20) // all nodes share the process, whose memory must exceed the lowest limit
 		runtime.GC()

@@ -63,7 +63,8 @@ func (n *managedNode) State() (mark uint64, runs bool) {
 
 func (n *managedNode) Full() bool {
 	free, size := n.process.Load().machine.Disk.Space()
-	return free < size || n.memoryFull.Load()
+	justFreed := time.Since(time.Unix(0, n.diskFreed.Load())) <= time.Second // a node polls its free space
+	return free < size || justFreed || n.memoryFull.Load()
 }
 
 func (n *managedNode) DiskHung() bool { return n.process.Load().machine.Disk.Hung() }

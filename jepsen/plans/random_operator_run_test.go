@@ -183,6 +183,8 @@ type managedNode struct {
 	leaving atomic.Bool
 	// memoryFull is set while the node is at its memory limit.
 	memoryFull atomic.Bool
+	// diskFreed is when a fault of the disk's space has last ended, in Unix nanoseconds.
+	diskFreed atomic.Int64
 	// starvations counts the faults that keep the node short of CPU time.
 	starvations atomic.Int32
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -113,8 +114,9 @@ func (s *Site) Write(ctx context.Context, id int, at Node, w check.Changes) hist
 // the compaction at every node. Each node must reject it instead of delivering an
 // incomplete history.
 func (s *Site) compactWatched(ctx context.Context) {
-	compacted := s.recordStrong(ctx, -1, s.Nodes[0], check.Compact, "", nil, func(client.Strong) (any, error) {
-		c, err := s.Nodes[0].Client(ctx)
+	server := s.server(ctx)
+	compacted := s.recordStrong(ctx, -1, server, check.Compact, "", nil, func(client.Strong) (any, error) {
+		c, err := server.Client(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -143,6 +145,22 @@ func (s *Site) compactWatched(ctx context.Context) {
 			return err != nil, nil
 		})
 	}
+}
+
+// server returns a server, which a secured cluster requires for administrative calls. If none answers,
+// it returns the first node.
+func (s *Site) server(ctx context.Context) Node {
+	for _, n := range s.Nodes {
+		c, err := n.Client(ctx)
+		if err != nil {
+			continue
+		}
+		members, _ := c.Members(ctx) // empty if the node is down
+		if slices.ContainsFunc(members, func(m client.Member) bool { return m.Self && slices.Contains(m.Roles, "server") }) {
+			return n
+		}
+	}
+	return s.Nodes[0]
 }
 
 // A Watcher watches a prefix of the strong keyspace and records the events that it
