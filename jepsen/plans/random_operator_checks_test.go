@@ -215,7 +215,8 @@ func (r *operatorRun) settle() {
 // An execution is a suggested command that was run.
 type execution struct {
 	result
-	at time.Time
+	at       time.Time
+	repeated bool
 }
 
 // followAdvice runs the commands of the first finding that is due, in order and exactly
@@ -235,14 +236,20 @@ func (r *operatorRun) followAdvice(findings []doctor.Finding, firstSeen map[stri
 			if _, seen := firstSeen[key]; !seen {
 				firstSeen[key] = time.Now()
 			}
-			if done, ok := executed[key]; ok {
+			done, ran := executed[key]
+			repeat := ran && !done.repeated && done.code != codeOK && strings.Contains(done.stderr, "repeat "+args[0]+" later")
+			if repeat && time.Since(done.at) > adviceTimeout {
+				executed[key], acted = execution{r.runAdvice(f, args), time.Now(), true}, true
+				continue
+			}
+			if ran {
 				if time.Since(done.at) > adviceTimeout && !isDiagnostic(args) {
 					r.failf(operator.UselessAdvice, "%v after 'meshkv %s' (exit %d %s): %v", adviceTimeout, line, done.code, display.OneLine(done.stderr), f)
 				}
 				continue
 			}
 			if acted || time.Since(firstSeen[key]) >= adviceDelay {
-				executed[key], acted = execution{r.runAdvice(f, args), time.Now()}, true
+				executed[key], acted = execution{r.runAdvice(f, args), time.Now(), false}, true
 			}
 		}
 	}
