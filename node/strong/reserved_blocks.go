@@ -16,25 +16,41 @@ const reservedLabel = "reserved: " + whyReserved
 // poolLocks lets one call at a time occupy or free the reserved blocks of a pool. Otherwise each concurrent
 // call would commit a command for each block.
 type poolLocks struct {
-	held sync.Map // by pool, a chan struct{} that the holder closes
+	mu   sync.Mutex               // protects held
+	held map[string]chan struct{} // by pool; the holder closes the channel
 }
 
 func (l *poolLocks) lock(ctx context.Context, pool string) (unlock func(), err error) {
-	done := make(chan struct{})
 	for {
-		other, held := l.held.LoadOrStore(pool, done)
-		if !held {
+		released, acquired := l.tryLock(pool)
+		if acquired {
 			return func() {
-				l.held.Delete(pool)
-				close(done)
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				delete(l.held, pool)
+				close(released)
 			}, nil
 		}
 		select {
-		case <-other.(chan struct{}):
+		case <-released:
 		case <-ctx.Done():
 			return nil, callError(ctx, ctx.Err())
 		}
 	}
+}
+
+// tryLock returns the channel of the pool's holder, and whether that is the caller.
+func (l *poolLocks) tryLock(pool string) (released chan struct{}, acquired bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if other := l.held[pool]; other != nil {
+		return other, false
+	}
+	if l.held == nil {
+		l.held = make(map[string]chan struct{})
+	}
+	l.held[pool] = make(chan struct{})
+	return l.held[pool], true
 }
 
 // occupyReservedBlocks allocates the reserved blocks of a pool to sessions that nobody renews. The
