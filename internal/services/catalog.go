@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -97,6 +98,8 @@ type Catalog struct {
 	stopped    chan struct{} // closed by Close
 	stop       sync.Once
 
+	heldMarks map[string]bool // the marks of held services that are on disk; owned by prepareNextRun
+
 	changedMu sync.Mutex        // protects changed
 	changed   map[string]Member // the members that changed since the worker last took them
 
@@ -138,6 +141,12 @@ func (c *Catalog) restore(now time.Time) error {
 		return err
 	}
 	c.damaged = stored.damaged
+	c.heldMarks = make(map[string]bool)
+	for name := range stored.marks {
+		if filepath.Ext(name) == heldExt {
+			c.heldMarks[name] = true
+		}
+	}
 	replica, err := c.attach(IfPresent)
 	if err != nil {
 		return err
@@ -149,7 +158,7 @@ func (c *Catalog) restore(now time.Time) error {
 	defer r.mu.Unlock()
 	r.previousRun = previousRun{
 		downtime:  downtimeOf(now, stored.heartbeat, stored.hasHeartbeat, replica != nil),
-		graceEnds: now.Add(restartGrace), deleted: make(map[string]*record), additions: stored.additions,
+		graceEnds: now.Add(restartGrace), deleted: make(map[string]*record), additions: stored.additions, marks: stored.marks,
 		noHeartbeat: !stored.hasHeartbeat && replica != nil, revoked: stored.hasHeartbeat && stored.heartbeat.IsZero(),
 	}
 	r.unconfirmed = r.revoked

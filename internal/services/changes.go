@@ -63,7 +63,7 @@ func (r *registry) register(allow Authorizer, s client.Service, o client.Registe
 			}
 		}
 		next, err := r.registered(allow, s, o)
-		if toStore := next.persistent(); err == nil && toStore != nil && !reflect.DeepEqual(toStore, r.stored(s.ID)) {
+		if toStore := next.persistent().withoutMaintenance(); err == nil && toStore != nil && !reflect.DeepEqual(toStore, r.stored(s.ID).withoutMaintenance()) {
 			err = diskErr
 		}
 		return s.ID, &next, err

@@ -28,6 +28,8 @@ type registry struct {
 	probing sync.WaitGroup // the goroutines of the checks without a TTL
 	unsaved chan struct{}  // wakes Catalog.prepareNextRun; capacity 1
 
+	marksFailing atomic.Bool // the last call of saveHeldMarks has failed
+
 	// changeMu serializes changes to definitions. It is held while a change is written to
 	// disk, so that check results, which need only mu, do not wait for that.
 	changeMu iomutex.Mutex
@@ -102,10 +104,15 @@ func (r *registry) commit(id string, next *definition) (err error) {
 	}
 	if err != nil {
 		r.install(id, previous)
-	} else if stored == r.additions[id] {
+		return err
+	}
+	if stored == r.additions[id] {
 		delete(r.additions, id)
 	}
-	return err
+	if toStore != nil {
+		delete(r.marks, toStore.mark())
+	}
+	return nil
 }
 
 // stored returns what the store has for an ID, or will have once the disk has space, or nil.
@@ -172,6 +179,9 @@ func countProbes(checks []client.HealthCheck) (n int) {
 // definition is unchanged keeps running. The caller holds r.mu.
 func (r *registry) install(id string, next *definition) {
 	old := r.entries[id]
+	if old != nil && old.held && old.Maintenance || next != nil && next.held {
+		wait.Notify(r.unsaved) // see saveHeldMarks
+	}
 	if next == nil || next.isEmpty() {
 		if old != nil {
 			for _, def := range old.Service.Checks {

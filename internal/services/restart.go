@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"math"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -49,6 +50,7 @@ type previousRun struct {
 	keepsRecords bool
 	deleted      map[string]*record     // by key
 	additions    map[string]*definition // by service ID; see definition.persistent
+	marks        map[string]bool        // the marks of the transient services that have not been registered again
 }
 
 // downtimeOf returns for how long the node was down, given its last heartbeat.
@@ -110,6 +112,12 @@ func (r *registry) inherit(e *entry, states map[string]checkState) {
 	previous := r.leftover(e.key)
 	// A run that sets Inc also writes heartbeats, unless its disk is full.
 	outdated := r.revoked && time.Now().Before(r.graceEnds) || r.noHeartbeat && previous != nil && previous.Inc != ""
+	marked := e.held && r.marks[e.mark()] && time.Now().Before(r.graceEnds)
+	if marked {
+		delete(r.marks, e.mark())
+		d := *e.definition
+		d.Maintenance, e.definition = true, &d
+	}
 	if previous != nil {
 		e.last = previous
 		for _, c := range previous.Checks {
@@ -118,7 +126,7 @@ func (r *registry) inherit(e *entry, states map[string]checkState) {
 				if checkStatus(c.Status) == nil {
 					states[e.currentCheckID(c.ID)] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
 				}
-			case e.held || e.transient && !outdated: // otherwise the disk has the truth
+			case marked || e.transient && !outdated: // otherwise the disk has the truth
 				d := *e.definition
 				d.Maintenance, d.Reason, e.definition = true, c.Notes, &d
 			}
@@ -141,6 +149,7 @@ func (r *registry) inherit(e *entry, states map[string]checkState) {
 // withAdditions returns d, which is transient, with the checks and the maintenance that
 // clients added to it during the previous run. The caller holds r.mu.
 func (r *registry) withAdditions(d definition) definition {
+	d.Maintenance = r.marks[d.mark()]
 	added := r.additions[d.Service.ID]
 	if added == nil || added.Service.Name != d.Service.Name {
 		return d
@@ -167,7 +176,17 @@ func (r *registry) dropAdditions() error {
 	r.mu.Lock()
 	unclaimed := slices.Collect(maps.Values(r.additions))
 	clear(r.additions)
+	marks := slices.Collect(maps.Keys(r.marks))
+	clear(r.marks)
 	r.mu.Unlock()
+	for _, name := range marks {
+		if filepath.Ext(name) == heldExt {
+			continue // see saveHeldMarks
+		}
+		if err := r.store.unmark(name); err != nil {
+			return err
+		}
+	}
 	for _, d := range unclaimed {
 		r.log.Info("dropped the checks and maintenance of a service that was not registered again after the restart", "service", d.Service.ID)
 		if err := r.store.save(d, nil); err != nil {
@@ -177,14 +196,16 @@ func (r *registry) dropAdditions() error {
 	return nil
 }
 
-// prepareNextRun keeps on disk what the node's next run needs to know: which nodes were down, and
-// the maintenance for which the disk had no space. It returns when ctx is done. It has a goroutine
-// of its own, so that a slow disk does not delay the view.
+// prepareNextRun keeps on disk what the node's next run needs to know: which nodes were down, the
+// maintenance of held services, and the maintenance for which the disk had no space. It returns when
+// ctx is done. It has a goroutine of its own, so that a slow disk does not delay the view.
 func (c *Catalog) prepareNextRun(ctx context.Context) {
 	r, savedVersion, failing := c.registry, uint64(0), false
-	additionsEnd := time.After(additionsTimeout)
+	graceEnd, additionsEnd := time.After(time.Until(r.graceEnds)), time.After(additionsTimeout)
 	for {
-		lags, err := r.saveLagging()
+		err := r.saveHeldMarks(c.heldMarks)
+		lags, lagErr := r.saveLagging()
+		err = cmp.Or(err, lagErr)
 		if down, version := c.view.downSince(savedVersion); version != savedVersion && c.replica.Load() != nil {
 			if failure := r.store.saveDown(down); failure != nil {
 				err = failure
@@ -206,6 +227,7 @@ func (c *Catalog) prepareNextRun(ctx context.Context) {
 		case <-ctx.Done(): // save once more
 		case <-retry:
 		case <-r.unsaved:
+		case <-graceEnd:
 		case <-additionsEnd:
 			if err := r.dropAdditions(); err != nil {
 				r.log.Warn("failed to delete the checks of a service that no longer exists", "err", err)

@@ -15,7 +15,7 @@ import (
 // r.changeMu and r.mu, which save releases while it waits for the disk.
 //
 // An operator must be able to drain a host whose disk is full. So if only the maintenance
-// differs and the disk has no space, save succeeds. It marks the node as drained, or else leaves the
+// differs and the disk has no space, save succeeds. It creates a mark, or else leaves the
 // write to saveLagging.
 func (r *registry) save(id string, old, next *definition) error {
 	onDisk, lags := r.lagging[id]
@@ -27,7 +27,7 @@ func (r *registry) save(id string, old, next *definition) error {
 	r.mu.Unlock()
 	err := r.store.save(onDisk, next)
 	postponable := oserr.DiskFull(err) && reflect.DeepEqual(old.withoutMaintenance(), next.withoutMaintenance())
-	if postponable && id == "" && next != nil && next.Maintenance && r.store.markDrained() == nil {
+	if postponable && next != nil && next.Maintenance && r.store.mark(next.mark()) == nil {
 		err = nil
 	}
 	r.mu.Lock()
@@ -73,7 +73,7 @@ func (r *registry) saveLagging() (remain bool, err error) {
 func (r *registry) laggingWarnings() []problem.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.lagging) == 0 {
+	if len(r.lagging) == 0 && !r.marksFailing.Load() {
 		return nil
 	}
 	return []problem.Problem{{

@@ -1,7 +1,6 @@
 package services
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -66,7 +65,8 @@ const (
 	additionsExt  = ".added"    // the additions to a transient definition
 	heartbeatFile = "heartbeat" // when the node last ran with services
 	downFile      = "down"      // the nodes that are known to have failed or left, one per line
-	drainedFile   = "drained"   // empty; the node is in maintenance, and the disk had no space for its definition
+	drainedExt    = ".drained"  // a mark; see marks.go
+	heldExt       = ".held"     // the mark of a held service
 )
 
 // A store keeps one JSON file for each definition in a directory, which it creates on
@@ -78,6 +78,7 @@ type store struct{ dir string }
 type storeContents struct {
 	definitions  []*definition
 	additions    map[string]*definition // by service ID
+	marks        map[string]bool        // the names of the marks that belong to none of the definitions
 	damaged      []string               // the paths of the definitions that failed with errDamaged
 	hasHeartbeat bool
 	heartbeat    time.Time // zero if the file is damaged, or the heartbeat was revoked
@@ -106,7 +107,7 @@ func (s store) load() (c storeContents, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return c, fmt.Errorf("read the registered services: %w", err)
 	}
-	c.additions = make(map[string]*definition)
+	c.additions, c.marks = make(map[string]*definition), make(map[string]bool)
 	for _, f := range files {
 		path := filepath.Join(s.dir, f.Name())
 		switch ext := filepath.Ext(path); { // any other file was left by an interrupted save
@@ -124,6 +125,8 @@ func (s store) load() (c storeContents, err error) {
 			} else {
 				d.restored, c.definitions = true, append(c.definitions, d)
 			}
+		case ext == drainedExt || ext == heldExt:
+			c.marks[f.Name()] = true
 		case f.Name() == heartbeatFile || f.Name() == downFile:
 			text, err := os.ReadFile(path)
 			if err != nil {
@@ -137,30 +140,8 @@ func (s store) load() (c storeContents, err error) {
 			c.heartbeat, _ = time.Parse(heartbeatLayout, string(text)) // a power loss may have damaged it
 		}
 	}
-	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == drainedFile }) {
-		c.nodeDefinition().Maintenance = true
-	}
+	c.applyMarks()
 	return c, nil
-}
-
-// nodeDefinition returns the definition of the node itself, which it adds if necessary.
-func (c *storeContents) nodeDefinition() *definition {
-	if i := slices.IndexFunc(c.definitions, func(d *definition) bool { return d.Service.ID == "" }); i >= 0 {
-		return c.definitions[i]
-	}
-	d := &definition{restored: true}
-	c.definitions = append(c.definitions, d)
-	return d
-}
-
-// markDrained records that the node is in maintenance, without the reason. An empty file needs no
-// free block. The next successful save of the node's definition removes it.
-func (s store) markDrained() error {
-	f, err := os.OpenFile(filepath.Join(s.dir, drainedFile), os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Close(), durable.SyncDir(s.dir))
 }
 
 // remove durably deletes a file of the store, if it exists.
@@ -219,8 +200,10 @@ func (s store) save(old, next *definition) (err error) {
 	if err == nil && old != nil && (next == nil || next.transient != old.transient) {
 		err = s.remove(s.path(old))
 	}
-	if d := cmp.Or(next, old); err == nil && d != nil && d.Service.ID == "" {
-		err = s.remove(filepath.Join(s.dir, drainedFile))
+	for _, d := range [...]*definition{old, next} {
+		if err == nil && d != nil {
+			err = s.unmark(d.mark())
+		}
 	}
 	if err != nil {
 		// Other nodes may have seen the change, and the file may have been replaced before the error.
@@ -264,15 +247,23 @@ func (s store) saveDown(names []string) error {
 // replace writes a file of the store durably. If the disk has no space for a second copy of
 // the file, replace overwrites the file in place.
 func (s store) replace(path string, text []byte) error {
-	err := os.Mkdir(s.dir, 0o700)
-	if err == nil {
-		err = durable.SyncDir(filepath.Dir(s.dir))
-	}
-	if err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := s.create(); err != nil {
 		return err
 	}
-	if err = durable.ReplaceFile(path, text); oserr.DiskFull(err) && durable.OverwriteText(path, text) == nil {
+	err := durable.ReplaceFile(path, text)
+	if oserr.DiskFull(err) && durable.OverwriteText(path, text) == nil {
 		return nil
 	}
 	return err
+}
+
+// create creates the directory, unless it exists.
+func (s store) create() error {
+	switch err := os.Mkdir(s.dir, 0o700); {
+	case errors.Is(err, fs.ErrExist):
+		return nil
+	case err != nil:
+		return err
+	}
+	return durable.SyncDir(filepath.Dir(s.dir))
 }

@@ -156,25 +156,27 @@ func TestEmptyHeartbeatIsRevoked(t *testing.T) {
 
 func TestMaintenanceOnFullDisk(t *testing.T) {
 	t.Parallel()
+	web := client.Service{Name: "web"}
 	for name, test := range map[string]struct {
-		id                 string
-		declared, needFile bool
+		id     string
+		define func(*testing.T, *nodetest.Machine)
 	}{
-		"stored service":   {id: "web"},
-		"declared service": {id: "web", declared: true, needFile: true},
-		"node":             {},
+		"stored service":   {"web", func(t *testing.T, m *nodetest.Machine) { register(t, m, web) }},
+		"declared service": {"web", func(t *testing.T, m *nodetest.Machine) { declare(t, m, "web") }},
+		"transient service": {"web", func(t *testing.T, m *nodetest.Machine) {
+			must(t, m.Node.Services().Register(t.Context(), web, transiently))
+		}},
+		"held service": {"web", func(t *testing.T, m *nodetest.Machine) {
+			_, err := m.Node.Hold(t.Context(), client.HoldEntry{Service: &web})
+			must(t, err)
+		}},
+		"node":         {"", func(t *testing.T, m *nodetest.Machine) { register(t, m, web) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 				machines := c.Form(nodetest.Shape{Agents: 2})
 				m, peer := machines[0], machines[1]
-				define := func() {
-					if test.declared {
-						declare(t, m, "web")
-					} else {
-						register(t, m, client.Service{Name: "web"})
-					}
-				}
+				define := func() { test.define(t, m) }
 				warns := func() bool {
 					st, err := m.Node.Status(t.Context())
 					must(t, err)
@@ -187,8 +189,8 @@ func TestMaintenanceOnFullDisk(t *testing.T) {
 					if took := await(t, peer, "web", want); took > 2*time.Second {
 						t.Errorf("the peer followed after %v", took)
 					}
-					if got := warns(); got != (on && test.needFile) {
-						t.Errorf("maintenance: %t, warning: %t", on, got)
+					if warns() {
+						t.Errorf("maintenance %t: the node warns that it is not on disk", on)
 					}
 				}
 				define()
@@ -197,14 +199,12 @@ func TestMaintenanceOnFullDisk(t *testing.T) {
 				set(false, "a1/web=passing")
 				set(true, "a1/web=critical")
 
-				if test.needFile {
-					m.Disk.SetFree(nodetest.DiskSize)
-					nodetest.Await(t, "the disk catches up", func() bool { return !warns() })
-					fill(m)
+				for range 2 {
+					restartFull(t, m, true) // a clean stop would end the hold
+					define()
+					wantFirstAnswer(t, m, "web", "a1/web=critical")
+					nodetest.Settle(time.Minute)
 				}
-				restartFull(t, m, true)
-				define()
-				wantFirstAnswer(t, m, "web", "a1/web=critical")
 				set(false, "a1/web=passing")
 				restartFull(t, m, true)
 				define()
