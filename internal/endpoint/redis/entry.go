@@ -1,7 +1,6 @@
 package redis
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -168,10 +167,8 @@ func (l *collection) append(name string, value []byte) {
 	l.names, l.values = append(l.names, name), append(l.values, value)
 }
 
-var errNoTurn = fmt.Errorf("%w: timed out waiting for other large reads; retry the command, or read less at once", client.ErrOverloaded)
-
-// awaitTurn waits until c may read more items for l, for as long as a call may take. It returns
-// at once if l is nil.
+// awaitTurn waits until c may read more items for l. It returns at once if l is nil. The wait needs no
+// deadline: turns are granted in order, and each call during a turn has one.
 func (l *collection) awaitTurn(c *conn) error {
 	if l == nil || !l.scan.NeedsTurn() || c.held != 0 { // waiting within EXEC would block the writers of its keys
 		return nil
@@ -184,11 +181,7 @@ func (l *collection) awaitTurn(c *conn) error {
 		l.scan.End() // check again after unread.MinEncodingSize more bytes
 		return nil
 	}
-	err := budget.AwaitTurn(c.context(), &l.scan)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return errNoTurn
-	}
-	return err
+	return budget.AwaitTurn(c.calls, &l.scan)
 }
 
 // beginReply waits until the node has the memory to encode a reply with the items of l, and makes

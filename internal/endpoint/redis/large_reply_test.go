@@ -120,25 +120,29 @@ func TestForwardedReadsWhileAllTurnsAreInUse(t *testing.T) {
 			name      string
 			maxMemory int64
 			commands  []string
-			wantErr   string
+			waits     bool
 		}{
-			{"small for the limit", 16 << 30, []string{mget(40), "HGETALL hash"}, ""},
-			{"large with the last key", lowMemoryLimit, []string{mget(5)}, ""},
-			{"holding key locks", lowMemoryLimit, []string{"MULTI", mget(6), "EXEC"}, ""},
-			{"timeout", lowMemoryLimit, []string{mget(6)}, "TRYAGAIN"},
+			{"small for the limit", 16 << 30, []string{mget(40), "HGETALL hash"}, false},
+			{"large with the last key", lowMemoryLimit, []string{mget(5)}, false},
+			{"holding key locks", lowMemoryLimit, []string{"MULTI", mget(6), "EXEC"}, false},
+			{"large", lowMemoryLimit, []string{mget(6)}, true},
 		} {
 			forwarder.Node.SetMaxMemory(test.maxMemory)
 			_, release := unreadtest.TakeTurns(forwarder.Node.API().UnreadReplies())
-			conn, start, gotErr := remote.Conn(), time.Now(), ""
+			const busy = time.Minute // longer than the deadline of a call
+			timer := time.AfterFunc(busy, release)
+			conn, start := remote.WithTimeout(2*busy).Conn(), time.Now()
 			for _, command := range test.commands {
 				if _, err := send(ctx, conn, command); err != nil {
-					gotErr, _, _ = strings.Cut(err.Error(), " ")
+					t.Errorf("%s: %v", test.name, err)
 				}
 			}
-			if took := time.Since(start); gotErr != test.wantErr || gotErr == "" && took > time.Second {
-				t.Errorf("%s: got error %q after %s, want %q", test.name, gotErr, took, test.wantErr)
+			if took := time.Since(start); test.waits != (took >= busy) {
+				t.Errorf("%s: took %s while all turns were in use for %s", test.name, took, busy)
 			}
-			release()
+			if timer.Stop() {
+				release()
+			}
 			conn.Close()
 		}
 	})
