@@ -97,6 +97,9 @@ type PastChange struct {
 	Client string `msgpack:",omitempty"`
 	// RestoresKeyspace is true if the change has restored a removed keyspace. No undo reverts it.
 	RestoresKeyspace bool `msgpack:",omitempty"`
+	// RemovesKeyspace is true if the change is the removal of a keyspace that has been restored since, and
+	// an undo can revert the changes before it.
+	RemovesKeyspace bool `msgpack:",omitempty"`
 }
 
 // A PastValue is the value of a key before or after a [PastChange].

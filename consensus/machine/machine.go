@@ -64,3 +64,9 @@ func (m *Machine) Apply(index uint64, cmd []byte) Result {
 	m.record(c.Request, res)
 	return *res
 }
+
+// Get returns View().Get(key) without the cost of creating a view.
+func (m *Machine) Get(key string) *Entry {
+	e, _ := m.live.Get(key)
+	return m.current(e)
+}

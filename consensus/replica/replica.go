@@ -187,6 +187,13 @@ func (r *Replica) Status() machine.Status {
 	return r.state.machine.Status()
 }
 
+// Entry returns View().Get(key) without the cost of creating a view.
+func (r *Replica) Entry(key string) *machine.Entry {
+	r.state.mu.Lock()
+	defer r.state.mu.Unlock()
+	return r.state.machine.Get(key)
+}
+
 // ViewAt waits until this replica has applied the command at index, and returns the
 // local state.
 func (r *Replica) ViewAt(ctx context.Context, index uint64) (*machine.View, error) {

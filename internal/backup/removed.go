@@ -62,6 +62,7 @@ func RestoreRemoved(ctx context.Context, c *bulk.Conn, name string, o RemovedOpt
 	if err := r.run(ctx); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
+	r.copy.report.SkippedKeys = c.TakeSkips()
 	return r.copy.report, nil
 }
 

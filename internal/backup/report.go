@@ -2,14 +2,16 @@ package backup
 
 import (
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 )
 
 // A Report describes the result of a backup or a restore.
 type Report struct {
-	File      string           `json:"file"`
-	DryRun    bool             `json:"dry_run,omitempty"`
-	Keyspaces []KeyspaceReport `json:"keyspaces"`
-	Keys      int              `json:"keys"`
+	File        string           `json:"file"`
+	DryRun      bool             `json:"dry_run,omitempty"`
+	Keyspaces   []KeyspaceReport `json:"keyspaces"`
+	Keys        int              `json:"keys"`
+	SkippedKeys repair.Skips     `json:"skipped_keys,omitempty"`
 
 	Missing         []Missing                `json:"missing,omitempty"`          // keyspaces that were not saved or restored
 	SecurityRecords int                      `json:"security_records,omitempty"` // number of saved client and node revocation records

@@ -174,6 +174,9 @@ func (r *Restore) Run(ctx context.Context, c *bulk.Conn) (*Report, error) {
 	if err := r.run(ctx, c); err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
 	}
+	if !r.Empty() {
+		r.report.SkippedKeys = c.TakeSkips()
+	}
 	return r.report, nil
 }
 

@@ -242,7 +242,8 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 		}
 		res = r.succeed(at, "restore", r.backup.path, "--keyspaces", keyspace, "--wins", wins, fmt.Sprint("--exact=", p.deletes))
 	}
-	if res.code != codeError || !r.historyAtRisk { // the manual allows a gap in the history
+	// The manual allows a gap in the history. In a strong keyspace, that of a fast clock lasts until its time is reached.
+	if mayHaveGap := r.historyAtRisk || r.clockWasWrong && strings.Contains(res.stderr, "a node with a wrong clock"); res.code != codeError || !mayHaveGap {
 		r.require(res)
 	}
 	r.rewrite(s, slices.DeleteFunc(slices.Clone(features), func(f *feature) bool { return f == moved }), res, e)
@@ -340,7 +341,7 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 		f.enterScope()
 		r.cover(f.name, s)
 	}
-	r.saved, r.mistake = nil, nil // the history is gone
+	r.historyAtRisk = true // the history returns only if its keeper had all writes at the removal
 	return ""
 }
 

@@ -23,7 +23,7 @@ func (s *Space) runProgram(ctx context.Context, c *client.StrongCall, q machine.
 	if !c.Program.Writes() {
 		return s.readProgram(ctx, c)
 	}
-	d, err := s.do(ctx, owned(c, &machine.Run{Program: c.Program}), q)
+	d, err := s.do(ctx, owned(c, &machine.Run{Program: s.keepLockMarks(c.Program)}), q)
 	if err != nil {
 		return client.StrongReply{}, err
 	}
@@ -31,6 +31,27 @@ func (s *Space) runProgram(ctx context.Context, c *client.StrongCall, q machine.
 		return client.StrongReply{}, fmt.Errorf("%w: the request ID was already used for a different call", client.ErrBadRequest)
 	}
 	return client.StrongReply{Revision: uint64(d.Revision), Outcome: *d.Outcome}, nil
+}
+
+// keepLockMarks returns p, or a copy in which the steps that renew a Redis lock keep its mark. The local
+// state suffices, because a lock is renewed long after it was acquired, and its value names the holder.
+func (s *Space) keepLockMarks(p *program.Program) *program.Program {
+	marked := p
+	for i := range p.Steps {
+		step := &p.Steps[i]
+		if !step.MayRenewLock() {
+			continue
+		}
+		e := s.r.Entry(step.Key)
+		if e == nil || !step.RenewsLock(&program.Entry{Value: e.Value, Expires: e.Expires, LockIndex: e.LockIndex}) {
+			continue
+		}
+		if marked == p {
+			marked = &program.Program{Guards: p.Guards, Steps: slices.Clone(p.Steps)}
+		}
+		marked.Steps[i].LockIndex = program.NXMark
+	}
+	return marked
 }
 
 // readProgram executes a program that writes nothing, without going through the log.

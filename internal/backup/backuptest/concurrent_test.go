@@ -135,7 +135,7 @@ func TestRestoreKeepsKeysThatAreCreatedMeanwhile(t *testing.T) {
 	}
 }
 
-// A restore spares a lock that is acquired after its listing, or has lost its mark in a renewal. It
+// A restore spares a lock that is acquired after its listing, or was renewed with a plain SET. It
 // still overwrites a plain key that changes after the listing.
 func TestRestoreKeepsLocksThatTheListingMisses(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
@@ -148,6 +148,10 @@ func TestRestoreKeepsLocksThatTheListingMisses(t *testing.T) {
 		file := save(t, m)
 		run(t, m, program.Step{Op: program.OpDelete, Key: "late"}, set("plain", "bad", 0), set("renewed", "second", 1))
 		run(t, m, set("renewed", "second", 0))
+		if _, _, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsMissing}, noHook); err != nil { // its epoch discards the revisions
+			t.Fatal(err)
+		}
+		run(t, m, program.Step{Op: program.OpDelete, Key: "late"})
 		_, messages, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsBackup, Exact: true, NoEpoch: true}, beforeFirstWrite(func() {
 			run(t, m, set("late", "second", 1), set("plain", "worse", 0))
 		}))
@@ -190,8 +194,10 @@ func TestInterruptedRestoreOfLargeSet(t *testing.T) {
 			}
 		}
 		wantLen(size)
-		update(t, m, client.Change{Verb: client.VerbSetRemove, Key: "set", Path: []string{"999"}}) // the last in byte order
-		wantLen(size - 1)
+		for _, last := range []string{"998", "999"} { // in byte order, so a whole number of updates remains
+			update(t, m, client.Change{Verb: client.VerbSetRemove, Key: "set", Path: []string{last}})
+		}
+		wantLen(size - 2)
 	})
 }
 

@@ -10,9 +10,11 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
@@ -52,6 +54,9 @@ type Conn struct {
 	// RetryTimeout limits how long a write is retried while the node is overloaded. Zero
 	// means no limit.
 	RetryTimeout time.Duration
+
+	skipsMu sync.Mutex // protects skips
+	skips   repair.Skips
 }
 
 // Status describes the node.

@@ -19,17 +19,18 @@ import (
 type KeyState struct {
 	Key          string
 	Kind         client.Type
-	Changes      []KeyChange
-	Unexportable string // describes contents that changes cannot recreate, such as "a log"; empty if there are none
+	Changes      []KeyChange // of a large key from [GroupByKey], only the first element and the deadline
+	Unexportable string      // describes contents that changes cannot recreate, such as "a log"; empty if there are none
 	// Owner is the kind of a key in a strong keyspace, or in a backup of one.
 	Owner managed.Kind
 
+	large   []element // all elements of a large key, by path
 	entry   strongEntry
 	expired int // values that withoutExpired has removed
 }
 
 // A strongEntry is the metadata of a key in a strong keyspace. A backup has only the LockIndex.
-type strongEntry struct{ Create, Mod, LockIndex uint64 }
+type strongEntry struct{ Mod, LockIndex uint64 }
 
 // A KeyChange is one of the changes that recreate a key.
 type KeyChange struct {
@@ -113,10 +114,22 @@ func (k *KeyState) Add(c client.Change, expires time.Time, ephemeral bool) {
 }
 
 // GroupByKey groups chunks of changes, as stored in a backup or returned by
-// client.Contents, into keys.
+// client.Contents, into keys. Only a [Merger] and [KeyState.Differs] see all elements of a large key.
 func GroupByKey(chunks iter.Seq2[[]client.Change, error]) iter.Seq2[KeyState, error] {
+	return groupByKey(chunks, func(key string) bool { return managed.ClassifyEventual(key) == managed.Plain })
+}
+
+// groupByKey is like GroupByKey, but keeps all elements in KeyState.Changes unless mayBeLarge returns true.
+func groupByKey(chunks iter.Seq2[[]client.Change, error], mayBeLarge func(key string) bool) iter.Seq2[KeyState, error] {
 	return func(yield func(KeyState, error) bool) {
 		var k KeyState
+		var elements []element
+		complete := func() KeyState {
+			if elements == nil {
+				return k
+			}
+			return k.withElements(elements)
+		}
 		for changes, err := range chunks {
 			if err != nil {
 				yield(KeyState{}, err)
@@ -124,16 +137,20 @@ func GroupByKey(chunks iter.Seq2[[]client.Change, error]) iter.Seq2[KeyState, er
 			}
 			for _, c := range changes {
 				if c.Key != k.Key {
-					if k.Key != "" && !yield(k, nil) {
+					if k.Key != "" && !yield(complete(), nil) {
 						return
 					}
-					k = KeyState{Key: c.Key, Kind: KindOf(c.Verb)}
+					k, elements = KeyState{Key: c.Key, Kind: KindOf(c.Verb)}, nil
 				}
-				k.Add(c, c.Expires, c.Ephemeral)
+				if isCollection(KindOf(c.Verb)) && !c.Ephemeral && mayBeLarge(c.Key) {
+					elements = append(elements, elementOf(&c))
+				} else {
+					k.Add(c, c.Expires, c.Ephemeral)
+				}
 			}
 		}
 		if k.Key != "" {
-			yield(k, nil)
+			yield(complete(), nil)
 		}
 	}
 }
@@ -161,6 +178,9 @@ func KindOf(v client.Verb) client.Type {
 
 // withoutExpired returns k without the changes that have expired by now.
 func (k KeyState) withoutExpired(now time.Time) KeyState {
+	if k.large != nil {
+		return k.largeWithoutExpired(now)
+	}
 	expired := func(p KeyChange) bool { return !p.Expires.IsZero() && !p.Expires.After(now) }
 	if countValues(k.Changes) > 0 && !slices.ContainsFunc(k.Changes, expired) {
 		return k
@@ -195,7 +215,12 @@ func (k *KeyState) exists() bool { return len(k.Changes) > 0 || k.Unexportable !
 
 // Differs reports whether a repair from the state k to the state want has anything to write.
 func (k *KeyState) Differs(want *KeyState, now time.Time) bool {
-	return revert.To(k.value(), want.value(), now.UnixMilli()).Action != ""
+	for have, want := range steps(k, want) {
+		if revert.To(have.value(), want.value(), now.UnixMilli()).Action != "" {
+			return true
+		}
+	}
+	return false
 }
 
 // PathID encodes the change's path, which identifies the element or field within its

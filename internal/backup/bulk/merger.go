@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -30,22 +31,12 @@ type Merger struct {
 	Skip func(have, want KeyState, changes []client.Change) bool
 
 	// Run sets these fields, even if it fails.
-	Counts
+	repair.Counts
 	Applied int // changes written
 	Expired int // values of the source that had expired
 
-	skips     *SkipList
-	queue     *queue
-	compacted uint64 // a revision that a strong keyspace is known to have discarded
-}
-
-// Counts are the numbers of keys that a [Merger] has put, deleted or left
-// alone.
-type Counts struct {
-	Put     int `json:"put"`
-	Deleted int `json:"deleted"`
-	Equal   int `json:"equal"`
-	Left    int `json:"left"` // keys left unchanged because they are protected, or exports cannot represent them
+	skips *SkipList
+	queue *queue
 }
 
 // Run compares the keys in the keyspace (have) with the keys in the source (want), and
@@ -61,7 +52,7 @@ func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error],
 			m.Conn.ShowProgress(fmt.Sprintf("%s: %s keys compared, %s in the source: %s put, %s deleted",
 				m.Name(), display.Thousands(seen), display.Thousands(total), display.Thousands(m.Put), display.Thousands(m.Deleted)))
 		}
-		return m.mergeKey(ctx, &have, &want, now)
+		return m.mergeKey(&have, &want, now)
 	})
 	return m.queue.close(err)
 }
@@ -90,22 +81,20 @@ func Compare(have, want iter.Seq2[KeyState, error], fn func(have, want KeyState,
 
 // mergeKey plans the write that turns a key's state in the keyspace (have) into its state in the
 // source (want), and queues or counts it.
-func (m *Merger) mergeKey(ctx context.Context, have, want *KeyState, now time.Time) error {
+func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	m.Expired += want.expired
 	switch {
 	case len(want.Changes) == 0 && !m.Exact:
 		return nil
-	case m.OnlyMissing && have.exists() && !isUnfinished(have, want, now):
-		m.Left++
-		return nil
+	case m.OnlyMissing && have.exists():
+		return m.keepOrFinish(have, want, now)
+	case have.large != nil || want.large != nil:
+		return m.mergeLarge(have, want, steps(have, want), now)
 	}
 	w := m.Plan(have, want, now)
 	if m.Skip != nil && m.Skip(*have, *want, w.Changes) {
 		m.Left++
 		return nil
-	}
-	if err := m.protectRenewedLock(ctx, w, have); err != nil {
-		return err
 	}
 	switch {
 	case w.Action != "" && !m.DryRun:
@@ -120,6 +109,67 @@ func (m *Merger) mergeKey(ctx context.Context, have, want *KeyState, now time.Ti
 	return nil
 }
 
+// maybeUnfinished is the reason for keeping a large key that an interrupted repair may have left.
+const maybeUnfinished undo.Reason = "it lacks some of the saved elements; if an interrupted restore has left it so, --wins backup completes it"
+
+// keepOrFinish leaves an existing key alone, unless an interrupted repair has written only a part of it.
+func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
+	missing, certain := unfinished(have, want)
+	if !certain {
+		w := &repair.Write{Key: want.Key}
+		if len(missing) > 0 {
+			w.Skipped = maybeUnfinished
+		}
+		m.count(w)
+		return nil
+	}
+	return m.mergeLarge(have, want, func(yield func(have, want *KeyState) bool) {
+		for s := range want.slicesByTurn(missing) {
+			if !yield(new(KeyState), s) {
+				return
+			}
+		}
+	}, now)
+}
+
+// mergeLarge is like mergeKey if one of the states is large. It writes the given steps in order.
+func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *KeyState], now time.Time) error {
+	whole := &repair.Write{Key: cmp.Or(have.Key, want.Key)}
+	for h, w := range steps {
+		part := m.Plan(h, w, now)
+		if part.Action == "" {
+			continue
+		}
+		if whole.Action == "" && m.Skip != nil && m.Skip(*have, *want, part.Changes) {
+			m.Left++
+			return nil
+		}
+		part.Exists = have.exists() || whole.Action != ""
+		whole.Action = undo.Put
+		if m.DryRun {
+			break
+		}
+		if err := m.queue.writeNow(part); err != nil {
+			return err
+		}
+		if !part.Applied { // a client has just created the key
+			whole.Skip(part.Skipped)
+			m.count(whole)
+			return nil
+		}
+		m.Applied += len(part.Changes)
+	}
+	switch {
+	case whole.Action == "" && have.Unexportable == "":
+		m.Equal++
+		return nil
+	case whole.Action != "" && len(want.Changes) == 0:
+		whole.Action = undo.Delete
+	}
+	m.count(whole)
+	return nil
+}
+
 // replan updates a write whose key another client has changed since the listing.
 func (m *Merger) replan(w *repair.Write) {
 	if m.OnlyMissing && w.Exists || w.Action == undo.Delete && !w.Exists {
@@ -131,14 +181,7 @@ func (m *Merger) replan(w *repair.Write) {
 
 // count adds a write that was executed or skipped to the result.
 func (m *Merger) count(w *repair.Write) {
-	switch w.Action {
-	case undo.Put:
-		m.Put++
-	case undo.Delete:
-		m.Deleted++
-	default:
-		m.Left++
-	}
+	m.Count(w.Action)
 	if w.Applied {
 		m.Applied += len(w.Changes)
 	}

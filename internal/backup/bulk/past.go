@@ -22,7 +22,7 @@ func (t *Target) KeysAt(ctx context.Context, when client.Moment) (iter.Seq2[KeyS
 		}
 	}
 	return func(yield func(KeyState, error) bool) {
-		for k, err := range GroupByKey(pages) {
+		for k, err := range groupByKey(pages, func(string) bool { return false }) {
 			if k.Kind == client.TypeLog || k.Kind == client.TypeBounded {
 				k.Changes, k.Unexportable = nil, "a "+k.Kind.String()
 			}

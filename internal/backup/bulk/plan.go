@@ -18,7 +18,7 @@ import (
 
 // Plan returns the write that turns the current state of a key into the wanted one. If want is empty,
 // the write deletes the key. Contents that an export cannot represent, such as ephemeral elements,
-// stay unless the key's type changes. The write is skipped if the key's owner forbids it.
+// stay unless the key's type changes. The write is skipped if the key's owner forbids it. Neither state may be large.
 func (t *Target) Plan(have, want *KeyState, now time.Time) *repair.Write {
 	w := &repair.Write{Key: have.Key, Plan: revert.To(have.value(), want.value(), now.UnixMilli()), Owner: have.Owner, WantOwner: want.Owner}
 	if w.Key == "" {
@@ -62,11 +62,9 @@ func (k *KeyState) value() (v revert.Value) {
 			continue
 		case client.VerbPut:
 			part.Path, v.Deadline = repair.FlagsPath(c.Flags), millis(c.Expires)
-		case client.VerbSetAdd:
-			part.Path, part.Expires = c.Path[0], millis(c.Expires)
-		case client.VerbMapPut:
-			part.Path, _ = crdt.FieldPath(c.Path...) // a listing has only valid paths, and the node rejects others
-			part.Expires = millis(c.Expires)
+		case client.VerbSetAdd, client.VerbMapPut:
+			e := elementOf(&c.Change)
+			part.Path, part.Expires = e.path, e.expiresMs
 		case client.VerbLogAppend:
 			part.Path = fmt.Sprintf("%010d", i)
 		default: // a number or a flag
@@ -90,7 +88,7 @@ func millis(t time.Time) int64 {
 
 // changesOf returns the update that executes the plan of w.
 func changesOf(w *repair.Write, have, want *KeyState, now time.Time) (out []client.Change) {
-	byElement := have.Kind == client.TypeSet || have.Kind == client.TypeMap
+	byElement := isCollection(have.Kind)
 	sameKind := have.Kind == want.Kind || w.Action == undo.Delete
 	if byElement { // one by one, because a Delete removes only a limited number of elements
 		for _, c := range w.Edit.Remove {
@@ -108,7 +106,7 @@ func changesOf(w *repair.Write, have, want *KeyState, now time.Time) (out []clie
 		out = append(out, client.Change{Verb: client.VerbCounterReset, Key: w.Key})
 	}
 	switch {
-	case want.Kind == client.TypeSet, want.Kind == client.TypeMap:
+	case isCollection(want.Kind):
 		for i := range w.Edit.Add {
 			out = append(out, elementChange(&w.Edit.Add[i], true))
 		}

@@ -50,6 +50,19 @@ func (q *queue) add(w *repair.Write) error {
 	return q.err
 }
 
+// writeNow executes w at once, and does not count it.
+func (q *queue) writeNow(w *repair.Write) error {
+	store := q.store
+	if q.counters != nil && q.counters.takes(w) {
+		q.writeCounters() // the keys must ascend
+		store = q.counters
+	}
+	if q.err != nil {
+		return q.err
+	}
+	return repair.Apply(q.ctx, store, []*repair.Write{w}, q.merger.replan)
+}
+
 // writeCounters executes the queued counters. Their batches must not overtake each other.
 func (q *queue) writeCounters() {
 	writes := q.counters.batch.Take()

@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
@@ -23,9 +24,24 @@ func (t *Target) SkipList(all bool) *SkipList {
 // Add reports one key.
 func (l *SkipList) Add(key string, why undo.Reason) {
 	l.counts[why]++
+	l.target.Conn.addSkip(l.target.Name(), key, why)
 	if l.all || l.counts[why] <= maxListedSkips {
 		l.target.Conn.Notef("%s: skipped %q: %s", l.target.Name(), key, why)
 	}
+}
+
+func (c *Conn) addSkip(keyspace, key string, why undo.Reason) {
+	c.skipsMu.Lock()
+	defer c.skipsMu.Unlock()
+	c.skips.Add(keyspace, key, why)
+}
+
+// TakeSkips returns the keys that were added to the skip lists of c since the last call.
+func (c *Conn) TakeSkips() (skips repair.Skips) {
+	c.skipsMu.Lock()
+	defer c.skipsMu.Unlock()
+	skips, c.skips = c.skips, nil
+	return skips
 }
 
 // Close reports how many keys Add has not named.

@@ -69,7 +69,7 @@ func (t *Target) Contents(ctx context.Context) iter.Seq2[KeyState, error] {
 
 // setMetadata completes a key from a listing.
 func (k *KeyState) setMetadata(e *client.StrongEntry) {
-	k.entry = strongEntry{Create: e.Create, Mod: e.Mod, LockIndex: e.LockIndex}
+	k.entry = strongEntry{Mod: e.Mod, LockIndex: e.LockIndex}
 	hasTTL := false
 	for i := range k.Changes {
 		k.Changes[i].Flags, hasTTL = e.Flags, !k.Changes[i].Expires.IsZero()

@@ -1,7 +1,6 @@
 package bulk
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -10,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/format/reply"
-	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
@@ -48,36 +46,4 @@ func (s strongStore) call(ctx context.Context, c *client.StrongCall) (r client.S
 		return err
 	})
 	return r, err
-}
-
-// maxLockValue is the size of the longest value that counts as the token of a renewed lock.
-const maxLockValue = 256
-
-// protectRenewedLock skips w if its key is a Redis lock that the holder has renewed with a plain SET.
-// That clears the mark of a lock, but the revision that created the key still has it.
-func (m *Merger) protectRenewedLock(ctx context.Context, w *repair.Write, have *KeyState) error {
-	rewritten := have.entry.Create != have.entry.Mod
-	if w.Action == "" || w.Owner != managed.Plain || w.Have.Deadline == 0 || !rewritten || len(have.Changes[0].Value) > maxLockValue {
-		return nil
-	}
-	locked := w.WantOwner == managed.SetNX // once that revision is compacted, only the file can tell
-	if have.entry.Create > m.compacted {
-		get := &client.TxnGet{Key: w.Key, Revision: have.entry.Create}
-		r, err := strongStore{m.Target}.call(ctx, &client.StrongCall{Kind: client.CallTxn, Txn: &client.Txn{Then: []client.TxnOp{{Get: get}}}})
-		switch {
-		case errors.Is(err, client.ErrCompacted):
-			m.compacted = have.entry.Create
-		case err != nil:
-			return err
-		default:
-			locked = slices.ContainsFunc(r.Txn.Results[0].Entries, func(e client.StrongEntry) bool {
-				return e.LockIndex != 0 && bytes.Equal(e.Value, have.Changes[0].Value)
-			})
-		}
-	}
-	if locked {
-		w.Owner = managed.SetNX
-		w.Protect(fromFile)
-	}
-	return nil
 }

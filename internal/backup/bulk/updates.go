@@ -108,12 +108,15 @@ func (s *updates) update(ctx context.Context, changes []client.Change, onlyMissi
 	return err
 }
 
+// changeBytes is what client.MaxUpdateBytes counts for each change, besides its strings.
+const changeBytes = 32
+
 // fitting returns how many of the first changes fit in one update.
 func fitting(changes []client.Change) int {
 	bytes := 0
 	for i := range changes {
 		c := &changes[i]
-		bytes += 32 + len(c.Key) + len(c.Value)
+		bytes += changeBytes + len(c.Key) + len(c.Value)
 		for _, field := range c.Path {
 			bytes += 1 + len(field)
 		}
@@ -122,25 +125,4 @@ func fitting(changes []client.Change) int {
 		}
 	}
 	return len(changes)
-}
-
-// isUnfinished reports whether have is what an interrupted repair leaves of the large key want: the
-// result of its first few updates.
-func isUnfinished(have, want *KeyState, now time.Time) bool {
-	if len(have.Changes) == 0 || have.Kind != want.Kind || len(have.Changes) >= len(want.Changes) {
-		return false
-	}
-	changes := new(Target).Plan(new(KeyState), want, now).Changes
-	written := 0
-	for written < len(have.Changes) && written < len(changes) {
-		written += fitting(changes[written:])
-	}
-	if written != len(have.Changes) {
-		return false
-	}
-	first := KeyState{Key: want.Key, Kind: want.Kind}
-	for _, c := range changes[:written] {
-		first.Add(c, c.Expires, false)
-	}
-	return !have.Differs(&first, now)
 }

@@ -85,8 +85,8 @@ func (f File) mountOf(eventual *Saved) (describe.Mount, bool) {
 func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 	t := r.target
 	t.Conn.Notef("%s: includes the keys that were saved as %s/%s, because it serves that Consul prefix now", t.Name(), now.Strong, now.Prefix)
-	view, lacking := f.view(strong, strong.moved())
-	for _, m := range lacking {
+	view, absent := f.view(strong, strong.moved())
+	for _, m := range absent {
 		if consulmount.Overlaps(m.Prefix, now.Prefix) { // strong's own route reports it
 			r.omitted = append(r.omitted, m.Prefix[min(len(m.Prefix), len(now.Prefix)):])
 		}

@@ -68,16 +68,16 @@ func Order[T any](keyspaces []T, of func(T) *describe.Description) {
 
 // view returns the keys of the strong keyspace s as Consul's clients saw them, except under the
 // prefixes that the file lacks, which it returns too.
-func (f File) view(s *Saved, mounts []describe.Mount) (keys Keys, lacking []describe.Mount) {
+func (f File) view(s *Saved, mounts []describe.Mount) (keys Keys, absent []describe.Mount) {
 	keys = filter(s.Keys, func(k *bulk.KeyState) bool { return k.Owner != managed.Fence })
 	for _, m := range mounts {
 		if eventual := f.find(m.Keyspace); eventual != nil {
 			keys = union(toStrong(eventual.Keys, m.Prefix), keys)
 		} else {
-			lacking = append(lacking, m)
+			absent = append(absent, m)
 		}
 	}
-	return keys, lacking
+	return keys, absent
 }
 
 // The reasons for which a Route skips a key.

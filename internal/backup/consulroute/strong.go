@@ -33,10 +33,10 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 			r.noteUnselected(ctx, m)
 		}
 	}
-	var lacking []describe.Mount
-	r.want, lacking = f.view(r.saved, returned)
+	var absent []describe.Mount
+	r.want, absent = f.view(r.saved, returned)
 	for _, m := range returned {
-		if !slices.Contains(lacking, m) {
+		if !slices.Contains(absent, m) {
 			t.Conn.Notef("%s: the keys under %q come from the saved keyspace %s, which does not serve that Consul prefix here", m.Strong, m.Prefix, m.Keyspace)
 			continue
 		}
@@ -76,15 +76,15 @@ func (r *Route) omitUnnamed(ctx context.Context) error {
 		return err
 	}
 	for _, m := range mounts {
-		lacking := !r.fences.Protect(m.Prefix) // Follow prunes no key under a fence
+		absent := !r.fences.Protect(m.Prefix) // Follow prunes no key under a fence
 		for _, err := range filter(r.want, func(k *bulk.KeyState) bool { return strings.HasPrefix(k.Key, m.Prefix) }) {
 			if err != nil {
 				return err
 			}
-			lacking = false
+			absent = false
 			break
 		}
-		if lacking {
+		if absent {
 			r.omitted = append(r.omitted, m.Prefix)
 			t.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and they may have been in the eventual keyspace %s; load an export of it with 'meshkv import %s FILE'",
 				m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))

@@ -19,6 +19,7 @@ type Change struct {
 	// arbitrary few, and LargeBefore or LargeAfter is true.
 	Before, After           []*crdt.Cell
 	LargeBefore, LargeAfter bool
+	Removal                 bool // see Step.IsRemoval
 }
 
 const (
@@ -32,6 +33,7 @@ const (
 const (
 	flagLargeBefore = 1 << iota
 	flagLargeAfter
+	flagRemoval
 )
 
 // sample returns the cells for a Change, and reports whether they are only a few.
@@ -99,7 +101,7 @@ func (l *Log) Changes(ctx context.Context, q Query, from *Cursor, limit int, liv
 		}
 		d := s.pop()
 		r := d.record()
-		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells(), r.flags&flagLargeBefore != 0, r.flags&flagLargeAfter != 0}) {
+		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells(), r.flags&flagLargeBefore != 0, r.flags&flagLargeAfter != 0, r.flags&flagRemoval != 0}) {
 			sc.next, next = cursor, &cursor
 		} else {
 			s.commit()
@@ -141,6 +143,9 @@ func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live)
 			}
 			if largeAfter {
 				flags |= flagLargeAfter
+			}
+			if step.IsRemoval() {
+				flags |= flagRemoval
 			}
 			if !step.Unrecorded && (from == nil || newestFirst(*from, cursor) <= 0) {
 				sc.sorter.add(cursor, func(e *encoder) {

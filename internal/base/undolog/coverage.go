@@ -17,6 +17,9 @@ type Query struct {
 	// CatchingUp is true if the replica is stale, and is about to receive the writes that it
 	// has missed.
 	CatchingUp bool
+	// Predecessor, if not nil, is the log of the removed keyspace that this one was restored from.
+	// [Log.Keys] continues there after the oldest record of its own log.
+	Predecessor *Log
 }
 
 func (q Query) match(key string) bool {

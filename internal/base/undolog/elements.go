@@ -55,10 +55,10 @@ func (t *Timeline) Split(ctx context.Context, see func(Step)) (*Elements, error)
 	return e, nil
 }
 
-// liveElement returns the live element with the given dot while t is being split, or nil.
-func (t *Timeline) liveElement(dot crdt.Dot) *crdt.Cell {
+// liveElement returns the live element that s has added with the given dot while t is being split, or nil.
+func (t *Timeline) liveElement(s *Step, dot crdt.Dot) *crdt.Cell {
 	i, ok := slices.BinarySearchFunc(t.byDot, dot, func(c *crdt.Cell, dot crdt.Dot) int { return c.Dot.Compare(dot) })
-	if !ok {
+	if !ok || s.InPredecessor() {
 		return nil
 	}
 	return t.byDot[i]
@@ -78,11 +78,14 @@ const (
 	suffixAdded
 )
 
-func dotKey(dot crdt.Dot, suffix byte) string {
-	var b [17]byte
-	binary.BigEndian.PutUint64(b[:], uint64(dot.Inc))
-	binary.BigEndian.PutUint64(b[8:], dot.Seq)
-	b[16] = suffix
+func dotKey(s *Step, dot crdt.Dot, suffix byte) string {
+	var b [18]byte
+	if s.InPredecessor() {
+		b[0] = 1
+	}
+	binary.BigEndian.PutUint64(b[1:], uint64(dot.Inc))
+	binary.BigEndian.PutUint64(b[9:], dot.Seq)
+	b[17] = suffix
 	return string(b[:])
 }
 
@@ -90,23 +93,23 @@ func (s *splitter) add(step Step) {
 	if step.Unrecorded { // the timeline of each element infers its own
 		return
 	}
-	r := record{at: step.AtMs, delay: step.recordDelay, revision: step.Revision, writer: step.Writer, author: step.Author}
+	r := record{at: step.AtMs, flags: step.flags, delay: step.recordDelay, revision: step.Revision, writer: step.Writer, author: step.Author}
 	encode := func(e *encoder) { e.record(&r) }
 	for i, c := range step.Removed {
 		if isElement(c) {
 			r.removed = step.Removed[i : i+1]
 			s.byPath.add(Cursor{step.Position, c.Path}, encode)
-			s.byDot.add(Cursor{step.Position, dotKey(c.Dot, suffixRemoved)}, func(e *encoder) { e.string(c.Path) })
+			s.byDot.add(Cursor{step.Position, dotKey(&step, c.Dot, suffixRemoved)}, func(e *encoder) { e.string(c.Path) })
 		}
 	}
 	var added [1]cellID
 	r.removed, r.added = nil, added[:]
 	for _, dot := range step.Added {
 		r.added[0].dot = dot
-		if c := s.timeline.liveElement(dot); c != nil {
+		if c := s.timeline.liveElement(&step, dot); c != nil {
 			s.byPath.add(Cursor{step.Position, c.Path}, encode)
 		} else {
-			s.byDot.add(Cursor{step.Position, dotKey(dot, suffixAdded)}, encode)
+			s.byDot.add(Cursor{step.Position, dotKey(&step, dot, suffixAdded)}, encode)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (l *Log) EraseCells(ctx context.Context, id string, erased func(*crdt.Cell)
 		return nil
 	}
 	l.erased.Store(&erased)
-	l.store.scans.drop(func(sc *scan) bool { return sc.log == l })
+	l.store.scans.drop(func(sc *scan) bool { return sc.reads(l) })
 
 	l.fileMu.Lock()
 	err := l.flush()

@@ -122,7 +122,7 @@ func (s *Store) deleteDoomed() (err error) {
 	doomed := slices.Collect(maps.Values(s.doomed))
 	s.mu.Unlock()
 	for _, l := range doomed {
-		s.scans.drop(func(sc *scan) bool { return sc.log == l })
+		s.scans.drop(func(sc *scan) bool { return sc.reads(l) })
 		l.Flush()
 		l.fileMu.Lock()
 		removeErr := errors.Join(os.RemoveAll(l.dir()), os.RemoveAll(l.dir()+format1Suffix))

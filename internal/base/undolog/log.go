@@ -216,8 +216,23 @@ func (l *Log) describe(ch *crdt.Changes, from Source) record {
 	}
 	if from.Repair || len(ch.Added) == 0 {
 		r.flags |= flagUndated
+		if len(ch.Added) == 0 {
+			r.delay = 0
+		}
+		r.delay = max(r.delay, l.longestAbsence(ch.Clock, r.at))
 	}
 	return r
+}
+
+// longestAbsence returns for how many milliseconds before nowMs one of the writers may have been unreachable.
+func (l *Log) longestAbsence(writers []crdt.Inc, nowMs int64) (longest int64) {
+	absentSince := l.store.opts.AbsentSince
+	for i := 0; i < len(writers) && absentSince != nil; i++ {
+		if since := absentSince(l.nodeOf(writers[i])); !since.IsZero() {
+			longest = max(longest, nowMs-since.UnixMilli())
+		}
+	}
+	return longest
 }
 
 // nodeOf names the node of a writer. Records store the name, because the cluster forgets old

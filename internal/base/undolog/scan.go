@@ -36,9 +36,22 @@ type scan struct {
 	head      Position // the newest record that has been read
 	frames    uint64   // files.frames at that time
 	covered   *Coverage
-	erasures  *func(*crdt.Cell) bool // the log's when the scan began
+	erasures  erasures // when the scan began
 	idleSince time.Time
 	elements  *Elements // only for scanElements
+
+	predecessorRead bool
+}
+
+// erasures holds Log.erased of a scan's log, and of its predecessor.
+type erasures [2]*func(*crdt.Cell) bool
+
+func (id *scanID) currentErasures() (e erasures) {
+	e[0] = id.log.erased.Load()
+	if l := id.query.Predecessor; l != nil {
+		e[1] = l.erased.Load()
+	}
+	return e
 }
 
 // A scanID says which page a scan can continue with.
@@ -94,7 +107,7 @@ func (ss *scans) take(id scanID) *scan {
 }
 
 func newScan(id scanID) *scan {
-	sc := &scan{scanID: id, sorter: sorter{dir: id.log.store.opts.Dir, order: byKey}, erasures: id.log.erased.Load()}
+	sc := &scan{scanID: id, sorter: sorter{dir: id.log.store.opts.Dir, order: byKey}, erasures: id.currentErasures()}
 	if id.kind == scanChanges {
 		sc.sorter.order = newestFirst
 	}
@@ -143,12 +156,18 @@ func (ss *scans) drop(match func(*scan) bool) {
 }
 
 // outdated reports whether sc may hold values that have been erased since.
-func (sc *scan) outdated() bool { return sc.log.deleted.Load() || sc.log.erased.Load() != sc.erasures }
+func (sc *scan) outdated() bool {
+	earlier := sc.query.Predecessor
+	return sc.log.deleted.Load() || earlier != nil && earlier.deleted.Load() || sc.currentErasures() != sc.erasures
+}
 
 // coverage returns the coverage of the scan's query q.
 func (sc *scan) coverage(ctx context.Context, q Query) (Coverage, error) {
 	if sc.covered == nil {
 		c, err := sc.log.coverage(ctx, q)
+		if err == nil && q.Predecessor != nil {
+			c, err = sc.joinCoverage(ctx, c)
+		}
 		if err != nil {
 			return c, err
 		}
@@ -180,16 +199,24 @@ func (sc *scan) extend(ctx context.Context, from string, floor Position) error {
 		if read == (Position{}) && (r.at <= sc.query.AtMs || p.compare(floor) < 0) || p.compare(read) <= 0 {
 			return false
 		}
-		if sc.erasures != nil { // the segment may not have been rewritten yet
-			r.erase(*sc.erasures)
-		}
-		r.byKey(match, func(key string, part *record) {
-			sc.sorter.add(Cursor{p, key}, func(e *encoder) { e.record(part) })
-		})
+		sc.add(p, r, sc.erasures[0], match)
 		return true
 	})
 	sc.frames = snap.frames
+	if err == nil {
+		err = sc.readPredecessor(ctx, match)
+	}
 	return cmp.Or(err, sc.sorter.err)
+}
+
+// add sorts the changes in r of the keys that match.
+func (sc *scan) add(p Position, r *record, erased *func(*crdt.Cell) bool, match func(key string) bool) {
+	if erased != nil { // the segment may not have been rewritten yet
+		r.erase(*erased)
+	}
+	r.byKey(match, func(key string, part *record) {
+		sc.sorter.add(Cursor{p, key}, func(e *encoder) { e.record(part) })
+	})
 }
 
 // walk calls visit for the keys >= from until it returns false, and returns that key.
@@ -254,11 +281,7 @@ func (sc *scan) readChunk(live Live, from string) (chunk []liveKey, end string) 
 }
 
 func (sc *scan) walkChunk(chunk []liveKey, end string, visit func(*Timeline) (bool, error)) (next string, err error) {
-	reach, _ := sc.log.Reach()
-	gaps := slices.DeleteFunc(reach.Gaps, func(g Gap) bool { return g.ToMs <= sc.query.AtMs })
-	for i := range gaps {
-		gaps[i].FromMs = max(gaps[i].FromMs, sc.query.AtMs)
-	}
+	gaps := sc.gaps()
 	s := &sc.sorter
 	for s.merge(); ; s.commit() {
 		c, changed := s.peek()

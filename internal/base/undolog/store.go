@@ -62,6 +62,9 @@ type Options struct {
 	Space  func() (free, size int64) // of the disk; zeros if unknown
 	NoSync bool                      // skip fsync, for tests
 	Logger *slog.Logger
+	// AbsentSince, if not nil, returns when a node became unreachable, if it still is or has only just
+	// returned. Otherwise it returns the zero time. It must not block.
+	AbsentSince func(node string) time.Time
 }
 
 // A Store holds the logs of a node. It is safe for concurrent use.

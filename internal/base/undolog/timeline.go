@@ -23,20 +23,25 @@ type Step struct {
 	// step has only the added cells that are still known.
 	Unrecorded bool
 
-	recordDelay int64 // see record.delay
-	delay       int64 // of this key alone; set by Back
+	flags       uint64 // see record.flags
+	recordDelay int64  // see record.delay
+	delay       int64  // of this key alone; set by Back
 }
 
-// MadeBefore reports whether s has been under way for longer than usual, and was made before the
-// given time by its writer's clock. It reports false for a delete that anti-entropy has delivered,
-// whose time is unknown.
-func (s *Step) MadeBefore(atMs int64) bool {
-	dated := len(s.Added) > 0 || s.Author.Node != ""
-	return dated && s.delay > lateMs && s.AtMs-s.delay < atMs
+// MadeMs returns when s was made, by its writer's clock. Anti-entropy does not carry the time of a
+// delete, so for such a step it is the earliest time that is likely; see Options.AbsentSince.
+func (s *Step) MadeMs() int64 {
+	if len(s.Added) == 0 && s.Author.Node == "" && s.flags&flagUndated == 0 {
+		return s.AtMs
+	}
+	return s.AtMs - s.delay
 }
+
+// MadeBefore reports whether s has been under way for longer than usual, and was made before the given time.
+func (s *Step) MadeBefore(atMs int64) bool { return s.MadeMs() < min(atMs, s.AtMs-lateMs) }
 
 func stepOf(p Position, r *record) Step {
-	s := Step{Position: p, AtMs: r.at, Author: r.author, Writer: r.writer, Revision: r.revision, Removed: r.removed, recordDelay: r.delay}
+	s := Step{Position: p, AtMs: r.at, Author: r.author, Writer: r.writer, Revision: r.revision, Removed: r.removed, flags: r.flags, recordDelay: r.delay}
 	for _, id := range r.added {
 		s.Added = append(s.Added, id.dot)
 	}
@@ -183,12 +188,17 @@ func (t *Timeline) Back() (Step, bool) {
 	}
 	var newest crdt.HLC
 	for _, dot := range s.Added { // last, because the step may also have removed the cell
-		if c := cmp.Or(cells[dot], t.liveElement(dot)); c != nil {
+		if c := cmp.Or(cells[dot], t.liveElement(&s, dot)); c != nil {
 			newest = max(newest, c.HLC)
 		} else if t.omitted > 0 {
 			t.omitted--
 		}
 		delete(cells, dot)
+	}
+	if len(s.Added) == 0 && s.Author.Node == "" { // a cell is deleted after it was written
+		for _, c := range s.Removed {
+			newest = max(newest, c.HLC)
+		}
 	}
 	s.delay = s.recordDelay
 	if newest != 0 {

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
@@ -110,10 +110,10 @@ func TestExportAndImport(t *testing.T) {
 		}
 		file := writeFile(t, r.stdout)
 		var done struct {
-			bulk.Counts
+			repair.Counts
 			DryRun bool `json:"dry_run"`
 		}
-		counts := func(args ...string) bulk.Counts {
+		counts := func(args ...string) repair.Counts {
 			t.Helper()
 			if err := json.Unmarshal([]byte(bed.must(append(args, "-o", "json", "--addr", agent.http)...)), &done); err != nil {
 				t.Fatal(err)
@@ -121,16 +121,16 @@ func TestExportAndImport(t *testing.T) {
 			return done.Counts
 		}
 		all := len(entries) + 2
-		if got := counts("import", "copy", file, "--dry-run"); got != (bulk.Counts{Put: all}) || !done.DryRun {
+		if got := counts("import", "copy", file, "--dry-run"); got != (repair.Counts{Put: all}) || !done.DryRun {
 			t.Errorf("dry run: %+v", done)
 		}
 		if r := run("export", "copy"); r.code != codeNotFound || r.stdout != "" {
 			t.Errorf("after a dry run there is a keyspace: %+v", r)
 		}
-		if got := counts("import", "copy", file); got != (bulk.Counts{Put: all}) {
+		if got := counts("import", "copy", file); got != (repair.Counts{Put: all}) {
 			t.Errorf("import: %+v", got)
 		}
-		if got := counts("import", "copy", file); got != (bulk.Counts{Equal: all}) {
+		if got := counts("import", "copy", file); got != (repair.Counts{Equal: all}) {
 			t.Errorf("again: %+v", got)
 		}
 		copied, err := c.Keyspace(ctx, "copy")
@@ -154,7 +154,7 @@ func TestExportAndImport(t *testing.T) {
 		}
 		if r := run("export", "net"); r.code != 0 || !strings.HasSuffix(r.stderr, "; skipped in 1 key: ephemeral values\n") {
 			t.Errorf("export with an ephemeral key: code %d, %s", r.code, r.stderr)
-		} else if got := counts("import", "check", writeFile(t, r.stdout), "--dry-run"); got != (bulk.Counts{Put: all}) {
+		} else if got := counts("import", "check", writeFile(t, r.stdout), "--dry-run"); got != (repair.Counts{Put: all}) {
 			t.Errorf("import of an export with an ephemeral key: %+v", got)
 		}
 		if _, err := client.LogOf(ks, "types/log").Append(ctx, []byte("1")); err != nil {

@@ -102,9 +102,6 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 		}
 		undoable = laterOf(undoable, page.From)
 		for _, c := range page.Changes {
-			if c.RestoresKeyspace {
-				undoable = laterOf(undoable, c.Time.Add(time.Millisecond))
-			}
 			if n++; n == 1 && a.output == formatTable {
 				t.Row("TIME", "KEY", "ORIGIN", "OLD", "NEW")
 			}
@@ -118,12 +115,18 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 				err = display.WriteJSON(a.stdout, c)
 			case a.output == formatRaw:
 				_, err = fmt.Fprintln(a.stdout, display.Printable(c.Key))
-			case byMove:
+			case byMove, c.RemovesKeyspace:
+				if c.RemovesKeyspace {
+					groups.Extend(c)
+				}
 				if moved++; moved > maxBurstRows && collapse {
 					collapsed++
 					continue
 				}
 				c.Client, c.Origin = "", "(move)"
+				if !byMove {
+					c.Origin = "(removal)"
+				}
 				printChange(t, c)
 			case groups.Add(c) > maxBurstRows && collapse:
 				collapsed++

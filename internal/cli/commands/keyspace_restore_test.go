@@ -222,7 +222,7 @@ func TestKeyspaceRemovePromisesOnlyWhatItKeeps(t *testing.T) {
 	})
 }
 
-// The heir's own copy has the late writes, and the copy that was restored leaves with its node.
+// The recipient's own copy has the late writes, and the copy that was restored leaves with its node.
 func TestLateWritesAfterRestoringNodeHasLeft(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 2})

@@ -149,3 +149,23 @@ func TestUndoOfValueThatPredatesSchema(t *testing.T) {
 		s.values("legacy=text")
 	})
 }
+
+func TestRepairsReportSkippedKeysAlike(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}
+		bed.cluster.CreateStrong("ks", 1)
+		s.do("put ks/job.once-per 1")
+		since, saved := pause(), t.TempDir()+"/backup"
+		s.do("backup " + saved)
+		export := writeFile(t, s.expect("export ks", codeOK, "").stdout)
+		s.do("put ks/job.once-per 2")
+		const want = `"skipped_keys":\[\{"keyspace":"ks","key":"job.once-per","reason":"the last start`
+		for _, command := range []string{
+			"undo ks --since " + since, "keyspace rollback ks --to " + since, "import ks " + export, "restore " + saved + " --wins backup",
+		} {
+			s.expect(command+" -o json", codeOK, want)
+		}
+		s.do("keyspace rm ks", "keyspace create ks --mode strong", "put ks/job.once-per 3")
+		s.expect("keyspace restore ks --wins backup -o json", codeOK, want)
+	})
+}

@@ -286,3 +286,19 @@ func TestUndoRestoresFlagsThatWereRemovedAfterTheirKey(t *testing.T) {
 		b.want("app/db/a=1:1 app/db/b=1:2")
 	})
 }
+
+func TestUndoOfConsulPrefixKeepsNativeKeys(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1")
+		b.move(true)
+		since := b.now()
+		b.write("app/a=2:2")
+		b.run("counter add config/hits 5")
+		b.run("undo consul/app/ --since " + since)
+		b.want("app/a=1:1")
+		if r := b.run("counter get config/hits"); r.stdout != "5\n" {
+			t.Errorf("got the counter %q, want 5", r.stdout)
+		}
+	})
+}

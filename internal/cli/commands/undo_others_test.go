@@ -89,6 +89,29 @@ func TestUndoSkipsLateDelete(t *testing.T) {
 	})
 }
 
+// Anti-entropy does not carry the time of a delete, so the start of its node's absence stands in for it.
+func TestUndoSkipsDeleteFromEarlierAbsence(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+		s, edge := shell{bed, all[0]}, shell{bed, all[2]}
+		s.do("put ks/gone old")
+		nodetest.Settle(time.Minute)
+		beforeAbsence := " --since " + pause() + "@a1"
+		nodetest.Settle(time.Minute)
+		bed.cutOff("a3", "a1", "a2")
+		edge.do("del ks/gone")
+		edge.m.Restart() // so that only anti-entropy delivers the delete
+		nodetest.Settle(5 * time.Minute)
+		since := " --since " + pause() + "@a1"
+		s.do("put ks/bad 1")
+		bed.cluster.Net.Heal()
+		nodetest.AwaitConverged(t, "ks", all...)
+		s.expect("undo ks"+since, codeOK, `(?s)skip +gone .*--late.*0 put, 1 deleted`)
+		s.expect("undo ks --dry-run --late"+since, codeOK, `put +gone`)
+		s.expect("undo ks"+beforeAbsence, codeOK, `put +gone`)
+	})
+}
+
 // The mistakes of a node with a slow clock look like late writes. They are listed, and the flag that
 // the list names reverts them.
 func TestUndoListsWritesOfSlowClock(t *testing.T) {

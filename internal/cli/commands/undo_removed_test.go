@@ -2,42 +2,142 @@ package commands
 
 import (
 	"bytes"
+	"fmt"
+	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
-func TestUndoOfRestoredKeyspaceStopsAtItsRemoval(t *testing.T) {
+func TestUndoReachesBackBeyondRemoval(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
+		server.do("put ks/a good", "put ks/c good", "put ks/d good")
+		early := pause()
+		agent.do("put ks/b bad", "del ks/c")
+		beforeRemoval := pause()
+		server.do("keyspace rm ks", "keyspace restore ks")
+		nodetest.Settle(10 * time.Second)
+		server.do("put ks/d new")
+
+		agent.expect("keyspace info ks", codeOK, "back to the creation of the keyspace")
+		agent.expect("undo ks --deletes --since "+early, codeOK, "1 put, 0 deleted, 0 equal, 0 skipped")
+		agent.do(suggestedUndo(t, agent.expect("history ks --since "+early, codeOK, `\(removal\)`).stderr, "1 put of b"))
+		server.values("a=good c=good d=new")
+		agent.do("keyspace rollback ks --to " + beforeRemoval)
+		server.values("a=good b=bad d=good")
+		agent.do("undo ks --since " + early)
+		server.values("a=good c=good d=good")
+	})
+}
+
+// Only the last removal is crossed, and the keys of the restore before it stay.
+func TestUndoStopsAtEarlierRemoval(t *testing.T) {
 	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
 		server.do("put ks/a good")
 		early := pause()
-		agent.do("put ks/b bad")
-		beforeRemoval := pause()
 		server.do("keyspace rm ks", "keyspace restore ks")
-		restored := pause()
-
-		agent.expect("undo ks --node a1 --since "+early, codeError, `(?s)lacks the changes before 20.*incomplete`)
-		agent.expect("keyspace rollback ks --to "+beforeRemoval, codeError, "no undo reaches back beyond that; 'meshkv export ks --at")
-		agent.expect("keyspace info ks", codeOK, `undo +\d+s back, to 20`)
-		server.values("a=good b=bad")
+		nodetest.Settle(10 * time.Second)
+		between := pause()
+		server.do("put ks/a bad", "keyspace rm ks", "keyspace restore ks")
 		pause()
-		if out := server.bed.at(server.m, "doctor").run().stdout; !strings.Contains(out, "s back in keyspace ks") {
-			t.Errorf("doctor does not report the limited reach:\n%s", out)
+		agent.expect("keyspace rollback ks --to "+early, codeError, "cannot undo the changes before that; 'meshkv export ks --at")
+		agent.expect("undo ks --since "+early, codeError, `(?s)skip +a .*may have been restored.*incomplete`)
+		server.values("a=bad")
+		agent.do("undo ks --since " + between)
+		server.values("a=good")
+	})
+}
+
+// randomWrite returns a command for the keyspace KS. A key of an eventual keyspace changes its type now and then.
+func randomWrite(rng *rand.Rand, strong bool) string {
+	key, n := rng.IntN(5), rng.IntN(3)+1
+	kind := key
+	if rng.IntN(6) == 0 {
+		kind = rng.IntN(8)
+	}
+	switch {
+	case kind > 5 || strong && n == 1:
+		return fmt.Sprintf("del KS/k%d", key)
+	case kind == 0 || strong:
+		return fmt.Sprintf("put KS/k%d v%d", key, rng.Int())
+	case kind == 1:
+		return fmt.Sprintf("counter add KS/k%d %d", key, n)
+	case kind == 2:
+		return fmt.Sprintf("set %s KS/k%d e%d", []string{"add", "add", "rm"}[rng.IntN(3)], key, n)
+	case kind == 3:
+		return fmt.Sprintf("map put KS/k%d f%d v%d", key, n, rng.Int())
+	case kind == 4:
+		return fmt.Sprintf("flag %s KS/k%d", []string{"enable", "disable"}[n%2], key)
+	}
+	return fmt.Sprintf("expire KS/k%d %dh", key, n)
+}
+
+// A repair has the same result as in a twin keyspace that was never removed.
+func TestRemovalAndRestoreCancelOut(t *testing.T) {
+	rng := tier.Rand(t)
+	for range 6 {
+		inBothModes(t, func(t *testing.T, server, _ shell, strong bool) {
+			if strong {
+				server.bed.cluster.CreateStrong("twin", 1)
+			}
+			run := func(command string) (results [2]result) {
+				nodetest.Settle(10 * time.Millisecond)
+				for i, name := range []string{"ks", "twin"} {
+					results[i] = server.bed.at(server.m, strings.Fields(strings.Replace(command, "KS", name, 1))...).run()
+				}
+				if t.Log(command); results[0].code == codeUsage {
+					t.Fatal(results[0].stderr)
+				}
+				return results
+			}
+			run("put KS/first 1")
+			var times []string
+			for phase := range 5 {
+				if phase == 3 {
+					server.do("keyspace rm ks", "keyspace restore ks")
+					nodetest.Settle(10 * time.Second)
+				}
+				for range rng.IntN(8) {
+					run(randomWrite(rng, strong))
+				}
+				times = append(times, pause())
+			}
+			since := times[rng.IntN(2)]
+			repair := run([]string{
+				"undo KS --since " + since, "undo KS --deletes --since " + since, "keyspace rollback KS --to " + since,
+				"undo KS --since " + since + " --until " + times[2+rng.IntN(2)],
+			}[rng.IntN(4)])
+			run("counter add KS/k1 100")
+			var contents [2][]string
+			for i, r := range run("export KS") {
+				lines := strings.Split(regexp.MustCompile(`"expires":"([^:]*):[^"]*"`).ReplaceAllString(r.stdout, "$1"), "\n")
+				contents[i] = lines[1 : len(lines)-2]
+			}
+			if repair[0].code != repair[1].code || !slices.Equal(contents[0], contents[1]) {
+				t.Errorf("got %+v and\n%v\nwant %+v and\n%v", repair[0], contents[0], repair[1], contents[1])
+			}
+		})
+	}
+}
+
+func TestUndoOfLargeMapBeyondRemoval(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("put ks/a good")
+		since, want := pause(), s.exported()
+		s.fillMap("bad")
+		until := pause()
+		s.do("keyspace rm ks", "keyspace restore ks")
+		nodetest.Settle(10 * time.Second)
+		s.do("map put ks/big later good", "undo ks --since "+since+" --until "+until, "map get ks/big later", "map rm ks/big later")
+		if got := s.exported(); got != want {
+			t.Errorf("got %.200q, want %q", got, want)
 		}
-
-		agent.do("del ks/a")
-		pause()
-		agent.do("undo ks --since " + restored)
-		server.values("a=good b=bad")
-
-		// A period that includes the restore must not delete the restored keys.
-		agent.do("put ks/a worse")
-		pause()
-		agent.expect("undo ks --since "+early, codeError, `(?s)skip +b .*may have been restored.*incomplete`)
-		server.values("a=good b=bad")
 	})
 }
 
@@ -63,7 +163,7 @@ func TestHistoryReturnsWithRestoredKeyspace(t *testing.T) {
 		agent.expect("get ks/a --at "+beforeRemoval, codeOK, "^bad")
 		agent.expect("get ks/b --at "+early, codeNotFound, "")
 		agent.expect("export ks --at "+early, codeOK, `(?s)"good".*`+pastSecret)
-		agent.expect("history ks --since "+early, codeError, `(?s)good.*no undo reaches`)
+		agent.expect("history ks --since "+early, codeOK, `good +bad`)
 
 		server.do("del ks/secret", "erase ks/secret --yes")
 		agent.expect("get ks/secret --at "+early, codeError, "erased")
@@ -118,9 +218,9 @@ func TestUndoKeepsRestoreOfRemovedKeyspace(t *testing.T) {
 		agent.do("put ks/b bad")
 		pause()
 
-		advice := regexp.MustCompile(`(?m)^  meshkv (undo .*)`).FindAllStringSubmatch(agent.expect("history ks --since "+early, codeError, "").stderr, -1)
-		if len(advice) != 1 {
-			t.Errorf("got the advice %q, want only that for the last write", advice)
+		advice := regexp.MustCompile(`(?m)^  meshkv (undo .*)`).FindAllStringSubmatch(agent.expect("history ks --since "+early, codeOK, "").stderr, -1)
+		if len(advice) != 2 {
+			t.Errorf("got the advice %q, want only that for the first and the last write", advice)
 		}
 		for _, command := range advice {
 			agent.do(command[1] + " --dry-run")
@@ -154,7 +254,7 @@ func TestUndoKeepsUnmarkedRestoreThatWasRepeated(t *testing.T) {
 		nodetest.Settle(10 * time.Second)
 		agent.do("put ks/b bad")
 		pause()
-		agent.expect("undo ks --since "+early, codeError, `skip +a .*may have been restored`)
+		agent.expect("undo ks --since "+early, codeOK, `skip +a .*may have been restored`)
 		server.values("a=good")
 	})
 }

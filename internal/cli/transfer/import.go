@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
@@ -40,12 +41,13 @@ type ImportOptions struct {
 // A Result describes an import into one keyspace, or a rollback.
 type Result struct {
 	Name string `json:"name"` // name of the keyspace
-	bulk.Counts
-	DryRun bool `json:"dry_run"`
+	repair.Counts
+	SkippedKeys repair.Skips `json:"skipped_keys,omitempty"`
+	DryRun      bool         `json:"dry_run"`
 }
 
 func resultOf(m *bulk.Merger) Result {
-	return Result{Name: m.Name(), Counts: m.Counts, DryRun: m.DryRun}
+	return Result{Name: m.Name(), Counts: m.Counts, SkippedKeys: m.Conn.TakeSkips(), DryRun: m.DryRun}
 }
 
 // route finds out where the keys of the section belong in the keyspace c.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
@@ -61,7 +62,7 @@ func checkMergerMatchesFile(t *testing.T, cluster *nodetest.Cluster) {
 	ctx := t.Context()
 	conn := &bulk.Conn{Caller: cluster.Start(node.Config{Name: "host-1"}).Node.API()}
 	c := &bulk.Target{Conn: conn, Keyspace: client.NewKeyspace(conn, "net")}
-	merge := func(t *rapid.T, file string, exact bool) bulk.Counts {
+	merge := func(t *rapid.T, file string, exact bool) repair.Counts {
 		f, err := openSection(file)
 		if err != nil {
 			t.Fatal(err)

@@ -58,6 +58,7 @@ func rollbackV04(ctx context.Context, c *bulk.Target, o UndoOptions, approve fun
 			return false
 		case d.reason != "":
 			d.Action, d.Then = string(undo.Skip), "("+string(d.reason)+")"
+			plan.SkippedKeys.Add(c.Name(), key, d.reason)
 		case len(want.Changes) == 0:
 			d.Action = string(undo.Delete)
 		default:
@@ -72,7 +73,7 @@ func rollbackV04(ctx context.Context, c *bulk.Target, o UndoOptions, approve fun
 		return d.reason != ""
 	}
 	merge := func(dryRun bool) error {
-		plan.Differences = []KeyPlan{}
+		plan.Differences, plan.SkippedKeys = []KeyPlan{}, nil
 		m := bulk.Merger{Target: c, DryRun: dryRun, Exact: true, Override: c.Settings.Frozen, Skip: review}
 		err := m.Run(ctx, c.Keys(ctx, revision), func(yield func(bulk.KeyState, error) bool) {
 			for i := 0; i < len(states) && yield(states[i], nil); i++ {

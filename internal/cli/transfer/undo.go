@@ -149,6 +149,8 @@ func newFlag(r undo.Request) string {
 		return "--merge"
 	case r.Late:
 		return "--late"
+	case r.ConsulOnly:
+		return "following a Consul prefix"
 	}
 	return ""
 }
@@ -184,7 +186,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 // execute returns what it has done, even if it fails.
 func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) {
 	done = plan
-	done.Put, done.Deleted, done.Left, done.Differences = 0, 0, 0, []KeyPlan{}
+	done.Put, done.Deleted, done.Left, done.SkippedKeys, done.Differences = 0, 0, 0, nil, []KeyPlan{}
 	done.UndoTo = timeAt(u.skew)
 	u.request.Write = undo.Write{ID: strings.ToLower(rand.Text()[:8]), Override: u.Settings.Frozen}
 	// A node that a runaway writer has filled takes the puts only after the deletes.

@@ -32,6 +32,7 @@ func followPrefix(ctx context.Context, c *bulk.Target, o *UndoOptions) (_ *bulk.
 	}
 	mount = fences[i].Mount(c.Name())
 	*o = o.movedTo(mount)
+	o.Request.ConsulOnly = true
 	c.Conn.Notef("the Consul prefix %q has moved, so this applies to %s", mount.Prefix, o.Address())
 	c, err = c.Conn.OpenPrefix(ctx, o.Keyspace, o.Prefix)
 	return c, mount, err

@@ -118,13 +118,10 @@ func (p *Plan) addRestores(r *undo.Result) {
 func (p *Plan) add(page client.Past) {
 	for _, k := range page.Undo.Keys {
 		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason}
-		switch k.Action {
-		case undo.Put:
-			p.Put++
-		case undo.Delete:
-			p.Deleted++
-		default:
-			p.Left, d.Then = p.Left+1, "("+string(k.Reason)+")"
+		p.Count(k.Action)
+		if k.Action == undo.Skip {
+			d.Then = "(" + string(k.Reason) + ")"
+			p.SkippedKeys.Add(p.Name, k.Key, k.Reason)
 		}
 		p.Differences = append(p.Differences, d)
 	}

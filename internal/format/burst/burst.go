@@ -86,8 +86,10 @@ type Grouper struct {
 	bursts   []*Burst
 	started  int
 	oldest   time.Time // of all changes
-	byPlace  map[place]*Burst
-	byAuthor map[author]*Burst // the burst that each author has started last
+	// No undo reverts the changes from removed until restored. removed is zero if that includes all earlier ones.
+	removed, restored time.Time
+	byPlace           map[place]*Burst
+	byAuthor          map[author]*Burst // the burst that each author has started last
 }
 
 // NewGrouper returns a Grouper for the changes of a keyspace that reports up to limit bursts.
@@ -99,7 +101,7 @@ func NewGrouper(keyspace string, limit int) *Grouper {
 func (g *Grouper) Add(c client.PastChange) int {
 	if b := g.Extend(c); b != nil {
 		return b.Count
-	} else if IsExpiry(c) {
+	} else if IsExpiry(c) || c.RemovesKeyspace {
 		return 0
 	}
 	if g.started++; g.started%(4*g.limit) == 0 {
@@ -114,7 +116,15 @@ func (g *Grouper) Add(c client.PastChange) int {
 
 // Extend is like Add, but starts no burst. It returns the burst of c, or nil.
 func (g *Grouper) Extend(c client.PastChange) *Burst {
-	if g.oldest = c.Time; IsExpiry(c) {
+	g.oldest = c.Time
+	if g.restored.IsZero() && (c.RestoresKeyspace || c.RemovesKeyspace) {
+		g.restored = c.Time
+	}
+	if c.RemovesKeyspace {
+		g.removed = c.Time
+		return nil
+	}
+	if IsExpiry(c) {
 		return nil
 	}
 	at := placeOf(c)
@@ -228,7 +238,8 @@ func (g *Grouper) Bursts(last client.Past) []Burst {
 	bursts := []Burst{}
 	for _, chosen := range g.choose() {
 		b := chosen.merged()
-		if slices.ContainsFunc(bursts, func(listed Burst) bool { return listed.index == b.index }) {
+		cancelsOut := !b.First.After(g.restored) && !b.Last.Before(g.removed)
+		if cancelsOut || slices.ContainsFunc(bursts, func(listed Burst) bool { return listed.index == b.index }) {
 			continue
 		}
 		switch end := strings.LastIndexAny(b.prefix, separators) + 1; {

@@ -76,7 +76,7 @@ func ErasureCopy(c client.ErasureCopy) string {
 		if c.Frozen {
 			del += " --override"
 		}
-		advice = "its current value dates from the copying; if that is the value to erase, run: " + del + " && meshkv erase " + address
+		advice = "its current value may be a copy; read it, and if it is the value to erase, run: " + del + " && meshkv erase " + address
 	default:
 		advice = "to erase its past values and keep the current one, run: meshkv erase " + address
 	}

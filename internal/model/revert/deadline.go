@@ -80,7 +80,7 @@ func (w *deadlineWalk) back(ch change, cleanup bool) {
 	}
 	w.newer = ch
 	deleted := len(ch.removed) > 0 && len(ch.added) == 0
-	w.ended = w.ended || deleted && ch.choice != Selected && !ch.byUndo
+	w.ended = w.ended || deleted && ch.choice != Selected && ch.choice != Neutral && !ch.byUndo
 	w.tangled = w.tangled || w.ended && ch.choice == Selected
 	if len(ch.added)+len(ch.removed) > 0 {
 		w.unit.back(ch)

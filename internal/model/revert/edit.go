@@ -41,9 +41,9 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	if left := valueOf(kept, nowMs, u.element); want.Kind == crdt.KindCounter && left.Kind != 0 && left.Kind != want.Kind {
 		return Edit{}, undo.Conflict
 	}
-	stays := dotsOf(kept)
+	stays := idsOf(kept)
 	for _, c := range want.Parts {
-		if !stays[c.Dot] {
+		if !stays[idOf(c)] {
 			e.Add = append(e.Add, copyOf(c))
 		}
 	}
@@ -61,8 +61,8 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 // removeSelected sets e.Remove, and returns the live cells that stay. A cell that was there before
 // the run stays, such as a concurrent value that the run has hidden but not replaced.
 func (u *unit) removeSelected(e *Edit, have, want Value) (kept []*crdt.Cell) {
-	before := dotsOf(u.target)
-	wanted := dotsOf(want.Parts)
+	before := idsOf(u.target)
+	wanted := idsOf(want.Parts)
 	for _, c := range u.live {
 		var stays bool
 		switch {
@@ -70,11 +70,11 @@ func (u *unit) removeSelected(e *Edit, have, want Value) (kept []*crdt.Cell) {
 			stays = true
 		case have.Kind == 0: // the cells have expired, and their writers may be removing them
 		case want.single: // the value is written again, with its deadline
-			stays = before[c.Dot] && !wanted[c.Dot] && !c.Annotation()
+			stays = before[idOf(c)] && !wanted[idOf(c)] && !c.Annotation()
 		case have.Kind == want.Kind && (want.Kind == crdt.KindCounter || c.Kind == crdt.KindExpiry):
 			stays = true
 		default:
-			stays = before[c.Dot] || wanted[c.Dot]
+			stays = before[idOf(c)] || wanted[idOf(c)]
 		}
 		if stays {
 			kept = append(kept, c)
@@ -89,12 +89,24 @@ func setsDeadline(c *crdt.Cell) bool {
 	return c.Kind == crdt.KindExpiry || c.Flags&crdt.FlagKeyTTL != 0
 }
 
-func dotsOf(cells []*crdt.Cell) map[crdt.Dot]bool {
-	dots := make(map[crdt.Dot]bool, len(cells))
+// A cellID identifies a cell. Its dot alone does not, because a removed keyspace has used the same dots.
+type cellID struct {
+	dot crdt.Dot
+	hlc crdt.HLC
+}
+
+func idOf(c *crdt.Cell) cellID { return cellID{c.Dot, c.HLC} }
+
+func isCell(c *crdt.Cell) func(*crdt.Cell) bool {
+	return func(other *crdt.Cell) bool { return idOf(other) == idOf(c) }
+}
+
+func idsOf(cells []*crdt.Cell) map[cellID]bool {
+	ids := make(map[cellID]bool, len(cells))
 	for _, c := range cells {
-		dots[c.Dot] = true
+		ids[idOf(c)] = true
 	}
-	return dots
+	return ids
 }
 
 // copyOf returns c without the deadline of its key.

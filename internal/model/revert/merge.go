@@ -95,7 +95,7 @@ func (m *merger) back(ch change, s *state) {
 	if next != m.role && !m.stopped {
 		m.endSpan(s)
 	}
-	m.stopped = m.stopped || next == roleNone
+	m.stopped = m.stopped || next == roleNone || ch.former
 	if m.stopped {
 		m.earlier = m.earlier || next == roleMistake
 		return
@@ -110,8 +110,11 @@ func (m *merger) back(ch change, s *state) {
 
 // roleOf returns roleNone for a change that supersedes the earlier ones.
 func roleOf(ch change, before []*crdt.Cell) role {
-	if ch.choice == Selected {
+	switch ch.choice {
+	case Selected:
 		return roleMistake
+	case Neutral: // a restore has replaced the running totals
+		return roleNone
 	}
 	res := crdt.ResolveCells(before)
 	foreign := func(c *crdt.Cell) bool { return !isCounter(c) && !isExpiry(c) }

@@ -114,7 +114,7 @@ type Summary struct {
 }
 
 // Plan must be called after the last call of Back. elements must yield the live and the changed
-// elements in path order, and start anew each time. maxBytes limits the memory of an edit.
+// elements in path order, and start again each time. maxBytes limits the memory of an edit.
 func (o *Outline) Plan(elements iter.Seq[Element], maxBytes int) Summary {
 	if !o.byElement() {
 		var p Plan

@@ -23,9 +23,11 @@ import (
 
 // A Step is one recorded change of a key.
 type Step struct {
-	AtMs    int64
-	Choice  Choice
-	ByUndo  bool         // an undo has written it
+	AtMs   int64
+	Choice Choice
+	ByUndo bool // an undo has written it
+	// Former is true if the step belongs to a removed keyspace, from which the key's has been restored.
+	Former  bool
 	Removed []*crdt.Cell // a cell whose value has been erased has the kind 0
 	Added   []crdt.Dot
 }
@@ -41,6 +43,9 @@ const (
 	// Late is a step that has arrived within the selected period, but was made before it. It stays
 	// in effect, as if it had arrived in time.
 	Late
+	// Neutral is the removal of a keyspace, or a write of its restore. The two cancel out, so a run
+	// continues across them.
+	Neutral
 )
 
 // A Plan is what an undo does with one key.

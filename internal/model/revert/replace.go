@@ -45,14 +45,14 @@ func (o *Outline) newReplacement(elements iter.Seq[Element]) (*replacement, Plan
 
 // clearHeads plans the cells other than elements, if the key becomes a set or map.
 func (r *replacement) clearHeads(heads *unit, nowMs int64) {
-	p, before := &r.head, dotsOf(heads.target)
+	p, before := &r.head, idsOf(heads.target)
 	for _, c := range heads.live {
 		if c.Ephemeral() || isExpiry(c) && !passed(c.Expires, nowMs) {
 			p.Edit.setExpiry = p.Edit.setExpiry || isExpiry(c)
 			continue
 		}
 		p.Edit.Remove = append(p.Edit.Remove, c)
-		if !before[c.Dot] && !isExpiry(c) {
+		if !before[idOf(c)] && !isExpiry(c) {
 			p.Action = undo.Put
 		}
 	}
@@ -67,7 +67,7 @@ func (r *replacement) clearHeads(heads *unit, nowMs int64) {
 func (r *replacement) rewind(e Element) (before []*crdt.Cell, overtaken bool) {
 	u := newUnit(e.Live, true)
 	for step := range e.Steps {
-		foreign := step.Choice != Selected && !step.ByUndo
+		foreign := step.Choice != Selected && step.Choice != Neutral && !step.ByUndo
 		if step.AtMs < r.then.atMs || step.AtMs == r.then.atMs && foreign {
 			break
 		}

@@ -27,6 +27,7 @@ type unit struct {
 	tainted bool         // one of them has written a value that is in target
 	unknown bool         // some change may or may not be selected
 	late    bool         // some change is Late
+	paused  bool         // a Neutral change has written target, and the run may continue before it
 
 	restored   *Value // the value that the newest change, an undo, has written; nil once that is found
 	restoredMs int64  // the time of that undo
@@ -53,6 +54,10 @@ func (u *unit) back(ch change) {
 	if u.rest != nil {
 		u.rest.back(ch)
 	}
+	if ch.choice == Neutral {
+		u.backNeutral(ch)
+		return
+	}
 	if newest := !u.found && !u.blocked; newest && ch.byUndo && ch.choice == Unselected {
 		u.restored, u.restoredMs = new(valueOf(u.state.cells(), ch.atMs, u.element)), ch.atMs
 	}
@@ -70,6 +75,8 @@ func (u *unit) back(ch change) {
 		u.tainted = u.tainted || selected && u.wroteTarget(ch)
 	case selected:
 		u.extendRun(ch)
+	case u.paused:
+		u.ended = true
 	case u.found:
 		forward := change{added: ch.removed, removed: ch.added}
 		u.state.back(forward)
@@ -80,11 +87,24 @@ func (u *unit) back(ch change) {
 	}
 }
 
+// backNeutral passes a Neutral change. Unless the run continues before the restore, its target is the
+// restored value.
+func (u *unit) backNeutral(ch change) {
+	switch {
+	case !u.found, u.ended, u.paused:
+	case len(ch.added) > 0:
+		u.paused, u.target = true, u.state.cells()
+	default: // the run has begun between the removal and the restore
+		u.thenMs = ch.atMs
+	}
+	u.state.back(ch)
+}
+
 // seekRestored sets u.rest if the state before ch is the one that the undo has restored. It gives
 // up at a change that the undo has left in effect, such as a concurrent put.
 func (u *unit) seekRestored(ch change) {
 	stays := func(c *crdt.Cell) bool {
-		return c.Kind == crdt.KindRegister && slices.ContainsFunc(u.live, hasDot(c.Dot))
+		return c.Kind == crdt.KindRegister && slices.ContainsFunc(u.live, isCell(c))
 	}
 	switch {
 	case ch.choice == Unknown, len(u.state.elements) > maxRestoredElements, !ch.byUndo && slices.ContainsFunc(ch.added, stays):
@@ -104,7 +124,7 @@ func (u *unit) wroteTarget(ch change) bool {
 }
 
 func (u *unit) extendRun(ch change) {
-	u.found, u.thenMs = true, ch.atMs
+	u.found, u.paused, u.thenMs = true, false, ch.atMs
 	if deadline, ok := ch.renewal(); ok {
 		u.renewed = max(u.renewed, deadline)
 	} else {
@@ -115,8 +135,8 @@ func (u *unit) extendRun(ch change) {
 
 // appendDeleted appends the running totals that ch has deleted, unless totals has their paths.
 func appendDeleted(totals []*crdt.Cell, ch change) []*crdt.Cell {
-	if slices.ContainsFunc(ch.added, isTotal) {
-		return totals // an add or a reset
+	if ch.former || slices.ContainsFunc(ch.added, isTotal) {
+		return totals // no writer continues them, or ch is an add or a reset
 	}
 	for _, c := range ch.removed {
 		if isTotal(c) && !slices.ContainsFunc(totals, hasPath(c.Path)) {
@@ -146,9 +166,10 @@ func (u *unit) lateReason() undo.Reason {
 
 // before returns the cells before the run. It must be called after the last call of back.
 func (u *unit) before() []*crdt.Cell {
-	if !u.ended {
-		u.target, u.ended = u.state.cells(), true
+	if !u.ended && !u.paused {
+		u.target = u.state.cells()
 	}
+	u.ended = true
 	return u.target
 }
 

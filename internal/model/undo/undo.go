@@ -26,6 +26,8 @@ type Request struct {
 	Merge bool `json:"merge,omitempty"`
 	// Late also selects the changes that have arrived within the period, but were made before it.
 	Late bool `json:"late,omitempty"`
+	// ConsulOnly selects only the keys that Consul's clients see of a keyspace that serves a prefix.
+	ConsulOnly bool `json:"consul_only,omitempty"`
 
 	// Pinned is true in the request that a [Result] returns. That request selects no change that
 	// is newer than the first page, and must be used for all later pages and for the writes.
@@ -84,7 +86,7 @@ type Reason string
 const (
 	Changed   Reason = "it has changed since"
 	Added     Reason = "it has been added to since; --merge reverts the change, and keeps those adds"
-	Late      Reason = "written before --since by its node's clock, and arrived later; --late reverts it too"
+	Late      Reason = "written before --since, as far as is known, and arrived later; --late reverts it too"
 	Unknown   Reason = "the history does not say who changed it, or when"
 	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"

@@ -170,7 +170,7 @@ func TestMaintenanceOnFullDisk(t *testing.T) {
 			_, err := m.Node.Hold(t.Context(), client.HoldEntry{Service: &web})
 			must(t, err)
 		}},
-		"node":         {"", func(t *testing.T, m *nodetest.Machine) { register(t, m, web) }},
+		"node": {"", func(t *testing.T, m *nodetest.Machine) { register(t, m, web) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {

@@ -90,9 +90,30 @@ func New(cfg Config) *Keeper {
 	}
 	k.store = undolog.NewStore(undolog.Options{
 		Dir: filepath.Join(dir, logDir), Now: cfg.Now, NoSync: cfg.NoSync || cfg.DataDir == "", Logger: cfg.Logger,
-		Space: func() (free, size int64) { return durable.Space(dir) },
+		Space:       func() (free, size int64) { return durable.Space(dir) },
+		AbsentSince: k.absentSince,
 	})
 	return k
+}
+
+// absentSince implements undolog.Options.AbsentSince.
+func (k *Keeper) absentSince(node string) time.Time {
+	const (
+		detectionTime = 15 * time.Second // from a failure until the mesh reports it
+		catchUpTime   = time.Minute      // from a member's return until its writes have arrived
+	)
+	m := k.cfg.Directory.View().Member(node)
+	since := m.Since
+	switch {
+	case node == "":
+		return time.Time{}
+	case !m.Alive():
+	case m.PreviousSince.IsZero() || time.Since(m.Since) > catchUpTime:
+		return time.Time{}
+	default:
+		since = m.PreviousSince
+	}
+	return k.cfg.Now().Add(-time.Since(since) - detectionTime)
 }
 
 // Seniority returns when the node first started with its disk, in Unix milliseconds, or 0 if it

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -42,7 +43,8 @@ type reader struct {
 	coverage undolog.Coverage // set by the methods that read the log
 
 	removed    *undolog.Log // see Keeper.findRemoved
-	removedGap string       // explains why an undo does not use removed
+	continues  bool         // log has every change since removed, so an undo can read both
+	removedGap string       // explains why it cannot
 	restoredMs int64        // see system.Restore.EndMs
 }
 
@@ -95,8 +97,12 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 	if r.space != nil {
 		checkClock(&c, r.Now)
 	}
-	c.Whole = c.Whole && !followsRemoval(idOf(r.log))
-	if r.removed != nil && r.removed != r.log && len(c.Gaps) == 1 {
+	c.Whole = c.Whole && !followsRemoval(idOf(cmp.Or(r.query.Predecessor, r.log)))
+	switch {
+	case r.removed == nil, r.removed == r.log, r.query.Predecessor != nil:
+	case r.continues && r.call.Op == client.OpChangesSince: // the next pages read r.removed
+		c = c.WithoutStart()
+	case len(c.Gaps) == 1 && !r.continues:
 		c.Gap = r.removedGap
 	}
 	if r.coverage, r.Late, r.Repaired = c, c.Late, c.Repaired; c.Gap == "" || c.Whole {
@@ -214,7 +220,7 @@ func (r *reader) changes(ctx context.Context) error {
 	} else if r.removed != nil && r.removed != r.log {
 		r.continueAt(cursor{Removed: true})
 	}
-	if r.log == r.removed && r.Gap == "" { // clients report the gap of the last page
+	if r.log == r.removed && r.Gap == "" && !r.continues { // clients report the gap of the last page
 		r.Gap = r.removedGap
 	}
 	return err
@@ -231,6 +237,7 @@ func (r *reader) addVisible(c undolog.Change) {
 	name, marked := c.Author.SplitClient()
 	change := client.PastChange{Key: c.Key, Time: time.UnixMilli(c.AtMs), Old: old, New: updated, Client: name, Origin: r.nodeOf(c.Author, c.Writer)}
 	change.RestoresKeyspace = marked && r.restoresKeyspace(c.Author, func(atMs int64) bool { return c.AtMs < atMs })
+	change.RemovesKeyspace = r.continues && r.log == r.removed && c.Removal
 	written := after.Version != before.Version && (old == nil || !after.Modified.Before(before.Modified))
 	if c.Author.Node == "" && after.Origin != "" && written {
 		change.Origin = after.Origin

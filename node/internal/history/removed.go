@@ -17,8 +17,8 @@ import (
 )
 
 // The log of a removed keyspace ends with the removal of all its cells, and stays for as long as the
-// keyspace can be restored. After a restore, it answers the reads of times before the removal. The two logs
-// cannot be joined, because each generation of a keyspace numbers its writes anew.
+// keyspace can be restored. After a restore, it answers the reads of times before the removal, and an undo
+// continues there; see undolog.Query.Predecessor.
 
 // EndEventual ends l, the log of a replica that has had all the writes that the removal rm has seen.
 func (k *Keeper) EndEventual(rm *client.RemovedKeyspace, l *undolog.Log, live iter.Seq[*crdt.Cell]) {
@@ -103,23 +103,57 @@ func (k *Keeper) MarkRestored(g system.Generation) error {
 // findRemoved sets r.restoredMs. It sets r.removed if r starts before a removal that its keyspace was restored from, and this
 // node has the history of that time.
 func (k *Keeper) findRemoved(r *reader) {
-	restore, ok := k.cfg.Registry.Restored(r.log.Name())
+	rm, removed, restoredMs := k.predecessorOf(r.log)
+	r.restoredMs = restoredMs
+	if removed == nil || r.start.AtMs >= rm.At.UnixMilli() {
+		return
+	}
+	r.removed = removed
+	r.removedGap = fmt.Sprintf("the keyspace was removed at %s, and this history cannot undo the changes before that; 'meshkv export %s --at TIME' reads an earlier state", display.Timestamp(rm.At), rm.Name)
+	if reach, ok := r.log.Reach(); ok {
+		sinceMs, joins := k.joinedSince(rm, reach, removed, restoredMs)
+		r.continues = joins && r.start.AtMs >= sinceMs
+	}
+}
+
+// predecessorOf returns the removal that the keyspace of l was restored from, and the end of that restore. removed is
+// nil unless this node has the history of the removed keyspace.
+func (k *Keeper) predecessorOf(l *undolog.Log) (rm *client.RemovedKeyspace, removed *undolog.Log, restoredMs int64) {
+	restore, ok := k.cfg.Registry.Restored(l.Name())
 	if !ok {
-		return
+		return nil, nil, 0
 	}
-	r.restoredMs = restore.EndMs
-	g := k.generationOf(idOf(r.log))
+	g := k.generationOf(idOf(l))
 	g.Number = restore.Generation
-	rm := k.cfg.Registry.Removal(g)
-	if rm == nil || r.start.AtMs >= rm.At.UnixMilli() {
-		return
-	}
+	rm = k.cfg.Registry.Removal(g)
 	for _, l := range k.Logs(g.Name) {
 		if k.generationOf(idOf(l)) == g && k.isRestorable(l) && l.EndsWithRemoval() {
-			r.removed = l
-			r.removedGap = fmt.Sprintf("the keyspace was removed at %s, and no undo reaches back beyond that; 'meshkv export %s --at TIME' reads an earlier state", display.Timestamp(rm.At), g.Name)
+			removed = l
 		}
 	}
+	if rm == nil {
+		removed = nil
+	}
+	return rm, removed, restore.EndMs
+}
+
+// joinedSince reports whether an undo can read both the log with the given reach and that of the removed
+// keyspace, and returns the earliest time at which it may start.
+func (k *Keeper) joinedSince(rm *client.RemovedKeyspace, reach undolog.Reach, removed *undolog.Log, restoredMs int64) (sinceMs int64, ok bool) {
+	// The log of a strong keyspace is never whole if its name was reused.
+	complete := reach.Whole || rm.Mode == client.ModeStrong && !reach.Trimmed && reach.Start.ToMs <= restoredMs+restoreSlackMs
+	servesConsul := slices.ContainsFunc(k.cfg.Registry.Links(rm.Name), func(l system.Link) bool { return l.Copy == rm.Name && l.Prefix != "" })
+	if !complete || restoredMs == 0 || servesConsul {
+		return 0, false
+	}
+	// If the removed keyspace was restored too, an undo must not delete the keys that this has created.
+	if earlier, restored := k.cfg.Registry.Restored(removed.Name()); restored {
+		return earlier.EndMs + restoreSlackMs, earlier.EndMs != 0
+	}
+	if earlier, _ := removed.RecentReach(); followsRemoval(idOf(removed)) || rm.Mode == client.ModeStrong && rm.Generation > 1 {
+		return earlier.Start.ToMs, true
+	}
+	return 0, true
 }
 
 // restoreSlackMs allows for the replication of a restore's last writes, and for clocks that differ.

@@ -77,6 +77,9 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 		u.spansRemoval = !agedOut && k.reusesName(idOf(r.log))
 	}
 	r.query.AtMs, r.query.Exact = r.start.AtMs-1, u.request.OneKey
+	if u.continues && u.request.Counters == nil {
+		r.query.Predecessor = r.removed
+	}
 	if err := u.pin(ctx); err != nil {
 		return err
 	}
@@ -201,6 +204,9 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 		k.Plan = *k.Merged
 	}
 	selected = r.selected
+	if u.request.ConsulOnly && !isConsulKey(&k.Write) {
+		return plannedKey{}, false, err
+	}
 	if u.request.Rollback && !selected && k.Skipped != undo.Expired {
 		k.Plan = revert.Plan{Exists: k.Exists}
 	}
@@ -243,6 +249,10 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 	name, _ := s.Author.SplitClient()
 	node, authored := u.nodeOf(s.Author, s.Writer), s.Author.Node != ""
 	switch {
+	case u.cancelsOut(s) && q.Rollback: // it also lists the keys that the restore has omitted
+		return revert.Selected
+	case u.cancelsOut(s):
+		return revert.Neutral
 	case q.Only != "" && q.Only != action:
 		return revert.Unselected
 	case s.Unrecorded:
@@ -261,8 +271,20 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 	return revert.Selected
 }
 
+// cancelsOut reports whether the undo reaches back beyond a removal, and s is that removal or a write of the restore.
+func (u *undoer) cancelsOut(s *undolog.Step) bool {
+	if u.query.Predecessor == nil || s.InPredecessor() {
+		return s.InPredecessor() && s.IsRemoval()
+	}
+	_, marked := s.Author.SplitClient()
+	return marked && s.MadeMs() <= u.restoredMs
+}
+
 // mayRestore reports whether s may be part of the restore of a removed keyspace.
 func (u *undoer) mayRestore(s *undolog.Step) bool {
+	if s.InPredecessor() || u.query.Predecessor != nil && u.request.Rollback {
+		return false
+	}
 	madeBefore := func(atMs int64) bool { return s.AtMs < atMs || s.MadeBefore(atMs) }
 	unmarked := u.spansRemoval && (u.restoredMs == 0 || madeBefore(u.restoredMs+restoreSlackMs))
 	return len(s.Removed) == 0 && (unmarked || u.restoresKeyspace(s.Author, madeBefore))

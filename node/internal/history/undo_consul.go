@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/managed"
@@ -85,6 +86,15 @@ func (c *consulUndo) spares(s *undolog.Step) bool {
 
 // isConsulValue reports whether Consul's clients see a cell of a keyspace that serves a prefix.
 func isConsulValue(c *crdt.Cell) bool { return c.Kind == crdt.KindRegister && !isInternal(c.Key) }
+
+// isConsulKey reports whether w changes what Consul's clients see of a keyspace that serves a prefix.
+func isConsulKey(w *repair.Write) bool {
+	if isInternal(w.Key) {
+		return w.Key == consulmount.FlagsKey
+	}
+	plain := func(v revert.Value) bool { return v.Kind == crdt.KindRegister }
+	return plain(w.Have) || plain(w.Want) || w.Have.Kind == 0 && w.Want.Kind == 0
+}
 
 // isInternal reports whether a key has a name that no Consul key is stored under.
 func isInternal(key string) bool {

@@ -39,7 +39,10 @@ func (r *stepReader) step(s *undolog.Step) (revert.Step, bool) {
 	if s.AtMs < r.undoer.sinceMs {
 		return revert.Step{}, false
 	}
-	return revert.Step{AtMs: s.AtMs, Choice: r.undoer.choose(s), ByUndo: isUndo(s.Author.Client), Removed: r.cells(s.Removed), Added: s.Added}, true
+	return revert.Step{
+		AtMs: s.AtMs, Choice: r.undoer.choose(s), ByUndo: isUndo(s.Author.Client), Former: s.InPredecessor(),
+		Removed: r.cells(s.Removed), Added: s.Added,
+	}, true
 }
 
 // note is like step, but also takes notes. It must be called once for each change of the key.
@@ -57,7 +60,7 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	if step.Choice == revert.Selected {
 		r.selectedMs = max(r.selectedMs, s.AtMs)
 	}
-	if step.Choice == revert.Selected && restores {
+	if step.Choice == revert.Selected && restores && !r.undoer.cancelsOut(s) {
 		r.restores++
 		r.restoredMs = max(r.restoredMs, s.AtMs)
 	}

@@ -67,7 +67,7 @@ func (s *strongKey) kindOf(v revert.Value) managed.Kind {
 // time since the first selected change. The history of the strong keyspace lacks their keys for
 // that time.
 func (u *undoer) fences(ctx context.Context) (prefixes [][]byte, err error) {
-	q := undolog.Query{AtMs: u.query.AtMs, Prefix: program.FenceKey}
+	q := undolog.Query{AtMs: u.query.AtMs, Prefix: program.FenceKey, Predecessor: u.query.Predecessor}
 	_, _, err = u.log.Keys(ctx, q, q.Prefix, false, u.source, func(t *undolog.Timeline) (bool, error) {
 		for cells, more := t.Cells(), true; more; {
 			for _, c := range cells {

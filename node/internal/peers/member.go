@@ -37,6 +37,8 @@ type Member struct {
 	Unmonitored bool
 	// Since is when this node first saw the current result of Alive.
 	Since time.Time
+	// PreviousSince is the value of Since before the last change of Alive, or zero.
+	PreviousSince time.Time
 	// SeenAlive is true if the member has been alive at some time since this node started.
 	SeenAlive bool
 	// Record is the member's latest directory record, or nil if none has arrived. It outlasts its

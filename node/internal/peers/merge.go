@@ -89,7 +89,9 @@ func (m *Member) derive(now time.Time, old *Member) {
 	m.Since, m.Record = now, m.latestRecord()
 	m.SeenAlive = m.Alive() || old != nil && old.SeenAlive
 	if old != nil && old.Alive() == m.Alive() {
-		m.Since = old.Since
+		m.Since, m.PreviousSince = old.Since, old.PreviousSince
+	} else if old != nil {
+		m.PreviousSince = old.Since
 	}
 	if old != nil && m.Record == nil && m.Belongs() {
 		m.Record, m.lastInterest = old.Record, old.lastInterest

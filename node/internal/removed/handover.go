@@ -82,7 +82,7 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 		coldsort.SortFunc(o.Files, func(a, b offeredFile) int { return strings.Compare(string(a.Name), string(b.Name)) }) // the copy first
 		switch err := k.offer(ctx, &o); {
 		case err == nil, k.isRedundant(ctx, r, &o):
-		case k.cfg.Secured() && r.Mode == client.ModeEventual && allPredateHandover(k.heirs(o.Generation)):
+		case k.cfg.Secured() && r.Mode == client.ModeEventual && allPredateHandover(k.recipients(o.Generation)):
 			k.cfg.Logger.Warn("leaving with the copy of a removed keyspace, because the servers run version 0.5 and cannot take it", "keyspace", r.Name)
 		default:
 			lost, cause = append(lost, r.Name), err
@@ -100,9 +100,9 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 func (k *Keeper) offer(ctx context.Context, o *offer) error {
 	call := o.call()
 	taken, failure := 0, errors.New("no other node is able to keep them")
-	for _, heir := range k.heirs(o.Generation) {
-		if _, err := k.cfg.Forwarder.CallPeer(ctx, heir.Name, call); err != nil {
-			failure = fmt.Errorf("node %s: %w", heir.Name, err)
+	for _, recipient := range k.recipients(o.Generation) {
+		if _, err := k.cfg.Forwarder.CallPeer(ctx, recipient.Name, call); err != nil {
+			failure = fmt.Errorf("node %s: %w", recipient.Name, err)
 			continue
 		}
 		taken++
@@ -116,25 +116,25 @@ func (k *Keeper) offer(ctx context.Context, o *offer) error {
 	return failure
 }
 
-// heirs returns the nodes to which to offer the files of g, the best first. In a secured cluster, only
+// recipients returns the nodes to which to offer the files of g, the best first. In a secured cluster, only
 // servers may read them.
-func (k *Keeper) heirs(g system.Generation) (heirs []*peers.Member) {
+func (k *Keeper) recipients(g system.Generation) (recipients []*peers.Member) {
 	serversOnly := g.Mode == client.ModeStrong || k.cfg.Secured()
 	for _, m := range k.cfg.Directory.View().Others() {
 		if canKeep(m) && (m.IsServer() || !serversOnly && m.Holds(g.Name)) {
-			heirs = append(heirs, m)
+			recipients = append(recipients, m)
 		}
 	}
-	coldsort.SortFunc(heirs, func(a, b *peers.Member) int {
+	coldsort.SortFunc(recipients, func(a, b *peers.Member) int {
 		return compareSeniority(a.Record.Seniority, a.Name, b.Record.Seniority, b.Name)
 	})
-	return heirs[:min(len(heirs), maxHeirAttempts)]
+	return recipients[:min(len(recipients), maxHeirAttempts)]
 }
 
-// allPredateHandover reports whether there are heirs, but all run version 0.5. In a secured cluster, they do
+// allPredateHandover reports whether there are recipients, but all run version 0.5. In a secured cluster, they do
 // not even tell an agent whether they have a copy.
-func allPredateHandover(heirs []*peers.Member) bool {
-	return len(heirs) > 0 && !slices.ContainsFunc(heirs, func(m *peers.Member) bool { return m.Level >= protocol.RemovedHandover })
+func allPredateHandover(recipients []*peers.Member) bool {
+	return len(recipients) > 0 && !slices.ContainsFunc(recipients, func(m *peers.Member) bool { return m.Level >= protocol.RemovedHandover })
 }
 
 // isRedundant reports whether another node, such as one of version 0.5, has a copy that is as recent as

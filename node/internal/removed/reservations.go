@@ -24,7 +24,7 @@ const (
 
 // ReserveEarly reserves what the lease sessions of a strong keyspace hold, just before it is removed.
 // The voters repeat that with the last state, but the name may have been reused by then.
-// A server without a replica asks the voters. It goes on if they fail, because a removal needs no quorum.
+// A server without a replica asks the voters. It continues if they fail, because a removal needs no quorum.
 func (k *Keeper) ReserveEarly(ctx context.Context, g system.Generation) error {
 	others, err := k.reserveLive(g)
 	request := offer{Generation: g, Locks: true}

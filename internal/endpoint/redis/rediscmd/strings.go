@@ -1,7 +1,6 @@
 package rediscmd
 
 import (
-	"bytes"
 	"github.com/meshkv/meshkv/internal/model/program"
 )
 
@@ -44,21 +43,6 @@ func getrange(name string, args [][]byte) (Plan, error) {
 	})
 }
 
-// possibleLock is the LockIndex of a key that was set only if absent. With a TTL, which may follow in
-// another command, that is how Redis clients take a lock, and an undo must not touch the key.
-const possibleLock = 1
-
-// KeepLockMark makes step keep the mark of a lock if it only renews one: lock libraries check the
-// owner in a script, and then SET the same value with a new TTL.
-func KeepLockMark(step *program.Step, keys program.View) {
-	if step.Op != program.OpSet || step.LockIndex != 0 || step.Expiry.Kind == program.Never {
-		return
-	}
-	if e, ok := keys.Get(step.Key); ok && e.LockIndex == possibleLock && e.Expires != 0 && bytes.Equal(e.Value, step.Value) {
-		step.LockIndex = possibleLock
-	}
-}
-
 func set(name string, args [][]byte) (Plan, error) {
 	o, err := ParseSet(args[2:])
 	if err != nil {
@@ -66,7 +50,7 @@ func set(name string, args [][]byte) (Plan, error) {
 	}
 	step := program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: o.If, Expiry: o.Expiry, KeepSession: o.Expiry.Kind == program.Keep}
 	if o.If == program.IfAbsent {
-		step.LockIndex = possibleLock
+		step.LockIndex = program.NXMark
 	}
 	if o.Get {
 		step.Return = program.ReturnOld
@@ -90,7 +74,7 @@ func setex(name string, args [][]byte) (Plan, error) {
 }
 
 func setnx(name string, args [][]byte) (Plan, error) {
-	return single(name, program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: program.IfAbsent, LockIndex: possibleLock}, replyDone)
+	return single(name, program.Step{Op: program.OpSet, Key: string(args[0]), Value: args[1], If: program.IfAbsent, LockIndex: program.NXMark}, replyDone)
 }
 
 func getset(name string, args [][]byte) (Plan, error) {

@@ -158,7 +158,11 @@ func (e execution) command(ctx context.Context, args [][]byte, readOnly bool) (r
 	}
 	e.snapshot.load(spans...)
 	for i := range p.Steps {
-		rediscmd.KeepLockMark(&p.Steps[i], e.buffer)
+		if step := &p.Steps[i]; step.MayRenewLock() {
+			if old, ok := e.buffer.Get(step.Key); ok && step.RenewsLock(&old) {
+				step.LockIndex = program.NXMark
+			}
+		}
 	}
 	outcome, err := e.buffer.Run(p)
 	switch {
