@@ -322,14 +322,14 @@ func TestLeaveHandsOverRemovedKeyspace(t *testing.T) {
 				mustPut(t, open(t, old, "ks"), "a", "1", nil)
 				mustRemove(t, old.Node, "ks")
 				nodetest.Settle(5 * time.Second)
-				heir := cluster.Start(node.Config{Name: "heir", Server: true, Join: []string{old.JoinAddr(true)}})
-				nodetest.AwaitReady(t, old, heir)
+				recipient := cluster.Start(node.Config{Name: "recipient", Server: true, Join: []string{old.JoinAddr(true)}})
+				nodetest.AwaitReady(t, old, recipient)
 				nodetest.Settle(time.Minute)
 				if err := old.Node.Leave(ctx); err != nil {
 					t.Fatal(err)
 				}
-				must(heir.Node.RestoreKeyspace(ctx, "ks", nil))
-				awaitValue(t, open(t, heir, "ks"), "a", "1")
+				must(recipient.Node.RestoreKeyspace(ctx, "ks", nil))
+				awaitValue(t, open(t, recipient, "ks"), "a", "1")
 			})
 		})
 	}
@@ -381,30 +381,30 @@ func TestHandOverKeepsCopyUntilItHasBetterOne(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		ctx, all := t.Context(), cluster.Form(nodetest.Shape{Agents: 2})
-		heir, other := all[0], all[1]
-		mustPut(t, open(t, heir, "ks"), "a", "1", nil)
+		recipient, other := all[0], all[1]
+		mustPut(t, open(t, recipient, "ks"), "a", "1", nil)
 		nodetest.AwaitConverged(t, "ks", all...)
-		mustRemove(t, heir.Node, "ks")
+		mustRemove(t, recipient.Node, "ks")
 		nodetest.Settle(5 * time.Second)
-		rm := must(heir.Node.RemovedKeyspaces(ctx, "ks"))[0]
+		rm := must(recipient.Node.RemovedKeyspaces(ctx, "ks"))[0]
 		for _, bad := range []client.RemovedKeyspace{{Name: "../ks", Mode: rm.Mode}, {Name: "ks", Mode: "../eventual"}} {
 			bad.At, bad.Until = rm.At, rm.At.Add(time.Second)
-			if err := node.TakeRemoved(ctx, heir.Node, bad, other.Name(), 1); !errors.Is(err, client.ErrBadRequest) {
+			if err := node.TakeRemoved(ctx, recipient.Node, bad, other.Name(), 1); !errors.Is(err, client.ErrBadRequest) {
 				t.Errorf("taking %s, %s: got %v", bad.Name, bad.Mode, err)
 			}
 		}
 		nodetest.Settle(2 * time.Second) // until those records have expired
-		if err := node.TakeRemoved(ctx, heir.Node, rm, other.Name(), 100); err != nil {
+		if err := node.TakeRemoved(ctx, recipient.Node, rm, other.Name(), 100); err != nil {
 			t.Fatal(err)
 		}
 		other.Stop()
-		if err := node.TakeRemoved(within(t, time.Second), heir.Node, rm, other.Name(), 200); err == nil {
+		if err := node.TakeRemoved(within(t, time.Second), recipient.Node, rm, other.Name(), 200); err == nil {
 			t.Error("took a copy from a node that is down")
 		}
-		if files := must(filepath.Glob(filepath.Join(heir.Disk.Dir, "removed", "*#0"))); len(files) != 1 || !strings.Contains(files[0], "#100#") {
+		if files := must(filepath.Glob(filepath.Join(recipient.Disk.Dir, "removed", "*#0"))); len(files) != 1 || !strings.Contains(files[0], "#100#") {
 			t.Errorf("got the copies %v", files)
 		}
-		must(heir.Node.RestoreKeyspace(ctx, "ks", nil))
+		must(recipient.Node.RestoreKeyspace(ctx, "ks", nil))
 	})
 }
 

@@ -126,7 +126,7 @@ func (s *Space) releaseReserved(ctx context.Context, c *client.StrongCall) error
 }
 
 // txnReserved returns the longest reservation of a key that t binds to a session on a condition. An
-// unconditional put excludes nobody, so it cannot acquire a lock.
+// unconditional put excludes no other client, so it cannot acquire a lock.
 func (s *Space) txnReserved(t *client.Txn, conditional bool) (remaining time.Duration) {
 	conditional = conditional || len(t.Compares) > 0
 	for _, ops := range [...][]client.TxnOp{t.Then, t.Else} {

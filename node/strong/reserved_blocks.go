@@ -53,7 +53,7 @@ func (l *poolLocks) tryLock(pool string) (released chan struct{}, acquired bool)
 	return l.held[pool], true
 }
 
-// occupyReservedBlocks allocates the reserved blocks of a pool to sessions that nobody renews. The
+// occupyReservedBlocks allocates the reserved blocks of a pool to sessions that no client renews. The
 // allocator then avoids them like any other block, until their reservations end.
 func (s *Space) occupyReservedBlocks(ctx context.Context, name string) error {
 	if s.reserved == nil || len(s.reserved.Blocks(name)) == 0 {

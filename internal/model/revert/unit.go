@@ -94,7 +94,7 @@ func (u *unit) backNeutral(ch change) {
 	case !u.found, u.ended, u.paused:
 	case len(ch.added) > 0:
 		u.paused, u.target = true, u.state.cells()
-	default: // the run has begun between the removal and the restore
+	default: // the run starts between the removal and the restore
 		u.thenMs = ch.atMs
 	}
 	u.state.back(ch)

@@ -19,8 +19,8 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// maxHeirAttempts is how many nodes a leaving node asks to keep one removed keyspace.
-const maxHeirAttempts = 2 * keepers
+// maxRecipients is how many nodes a leaving node asks to keep one removed keyspace.
+const maxRecipients = 2 * keepers
 
 // An offer is the argument of client.OpHandOverRemoved, as JSON in the call's cursor.
 type offer struct {
@@ -128,7 +128,7 @@ func (k *Keeper) recipients(g system.Generation) (recipients []*peers.Member) {
 	coldsort.SortFunc(recipients, func(a, b *peers.Member) int {
 		return compareSeniority(a.Record.Seniority, a.Name, b.Record.Seniority, b.Name)
 	})
-	return recipients[:min(len(recipients), maxHeirAttempts)]
+	return recipients[:min(len(recipients), maxRecipients)]
 }
 
 // allPredateHandover reports whether there are recipients, but all run version 0.5. In a secured cluster, they do
