@@ -116,7 +116,7 @@ func New(cfg Config) (*Catalog, error) {
 		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level,
 		log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
-		lagging: make(map[string]*definition),
+		lagging: make(map[string]postponed),
 		publisher: publisher{
 			heartbeatDue: make(chan struct{}, 1),
 			address:      cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
@@ -162,6 +162,9 @@ func (c *Catalog) restore(now time.Time) error {
 		noHeartbeat: !stored.hasHeartbeat && replica != nil, revoked: stored.hasHeartbeat && stored.heartbeat.IsZero(),
 	}
 	r.unconfirmed = r.revoked
+	for _, d := range stored.marked {
+		r.lagging[d.Service.ID] = postponed{onDisk: &d, marked: true}
+	}
 	r.keepsRecords = r.downtime < shortRestart
 	if c.cfg.Dir == "" {
 		// Without a disk, every restart may have been short. The node leaves its records to

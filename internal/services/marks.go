@@ -1,6 +1,7 @@
 package services
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -36,9 +37,20 @@ func (c *storeContents) applyMarks() {
 		c.definitions = append(c.definitions, node)
 	}
 	for _, d := range slices.AppendSeq(slices.Clone(c.definitions), maps.Values(c.additions)) {
-		d.Maintenance = d.Maintenance || c.marks[d.mark()]
-		delete(c.marks, d.mark())
+		if c.marks[d.mark()] {
+			c.marked, d.Maintenance = append(c.marked, *d), true
+			delete(c.marks, d.mark())
+		}
 	}
+}
+
+// saveAsMark sets or removes the mark of next, whose file cannot replace onDisk. One of the two may be nil. It
+// reports whether the next run will see the maintenance of next.
+func (s store) saveAsMark(onDisk, next *definition) bool {
+	if next != nil && next.Maintenance {
+		return s.mark(next.mark()) == nil
+	}
+	return s.unmark(cmp.Or(next, onDisk).mark()) == nil && (onDisk == nil || !onDisk.Maintenance)
 }
 
 // mark durably creates the named mark.
@@ -49,8 +61,10 @@ func (s store) mark(name string) error {
 	if err := s.create(); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(filepath.Join(s.dir, name), os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
+	f, err := os.OpenFile(filepath.Join(s.dir, name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	return errors.Join(f.Close(), durable.SyncDir(s.dir))

@@ -39,7 +39,7 @@ type registry struct {
 	checks   map[string]*check      // by check ID
 	probes   int                    // number of checks without a TTL
 	declared map[string]*definition // the declarations in effect; see Declarations.byID
-	lagging  map[string]*definition // what the store still has, or nil, for each ID whose maintenance awaits disk space
+	lagging  map[string]postponed   // by service ID
 	closed   bool
 	publisher
 	previousRun

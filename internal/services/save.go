@@ -11,34 +11,50 @@ import (
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
+// A postponed is a save that awaits disk space.
+type postponed struct {
+	onDisk *definition // what the store still has, or nil
+	marked bool        // a restart keeps the change of maintenance anyway; see store.saveAsMark
+}
+
 // save replaces the stored definition old with next. Either may be nil. The caller holds
 // r.changeMu and r.mu, which save releases while it waits for the disk.
 //
 // An operator must be able to drain a host whose disk is full. So if only the maintenance
-// differs and the disk has no space, save succeeds. It creates a mark, or else leaves the
-// write to saveLagging.
+// needs space and the disk has none, save succeeds. It sets a mark, and leaves the write to saveLagging.
 func (r *registry) save(id string, old, next *definition) error {
-	onDisk, lags := r.lagging[id]
+	p, lags := r.lagging[id]
+	warned := lags && !p.marked
 	if !lags {
-		onDisk = old
+		p.onDisk = old
 	}
 	// Only a hold's release changes entries without changeMu, and held entries are never
 	// stored. So this entry stays as it is while mu is unlocked.
 	r.mu.Unlock()
-	err := r.store.save(onDisk, next)
+	err := r.store.save(p.onDisk, next)
+	if err == nil && old != nil && p.onDisk == nil {
+		err = r.store.unmark(old.mark())
+	}
 	postponable := oserr.DiskFull(err) && reflect.DeepEqual(old.withoutMaintenance(), next.withoutMaintenance())
-	if postponable && next != nil && next.Maintenance && r.store.mark(next.mark()) == nil {
-		err = nil
+	takesOver := oserr.DiskFull(err) && !postponable && p.onDisk != nil && next != nil && next.withoutMaintenance() == nil
+	if postponable || takesOver {
+		p.marked = r.store.saveAsMark(p.onDisk, next)
+	}
+	if takesOver && p.marked && r.store.remove(r.store.path(p.onDisk)) == nil { // a transient service replaces a drained one
+		p.onDisk, postponable = nil, true
 	}
 	r.mu.Lock()
 	switch {
 	case err == nil:
 		delete(r.lagging, id)
+		return nil
 	case !postponable:
 		return err
-	case !lags:
+	case !p.marked && !warned:
 		r.log.Warn("a change of maintenance is in effect, but the disk is full; free some space before you restart this node", "service", id)
-		r.lagging[id] = onDisk
+	}
+	r.lagging[id] = p
+	if !lags {
 		wait.Notify(r.unsaved)
 	}
 	return nil
@@ -73,7 +89,11 @@ func (r *registry) saveLagging() (remain bool, err error) {
 func (r *registry) laggingWarnings() []problem.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.lagging) == 0 && !r.marksFailing.Load() {
+	unsaved := r.marksFailing.Load()
+	for _, p := range r.lagging {
+		unsaved = unsaved || !p.marked
+	}
+	if !unsaved {
 		return nil
 	}
 	return []problem.Problem{{

@@ -79,6 +79,7 @@ type storeContents struct {
 	definitions  []*definition
 	additions    map[string]*definition // by service ID
 	marks        map[string]bool        // the names of the marks that belong to none of the definitions
+	marked       []definition           // the definitions whose maintenance is only in a mark, without it
 	damaged      []string               // the paths of the definitions that failed with errDamaged
 	hasHeartbeat bool
 	heartbeat    time.Time // zero if the file is damaged, or the heartbeat was revoked

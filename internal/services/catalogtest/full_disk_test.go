@@ -213,3 +213,24 @@ func TestMaintenanceOnFullDisk(t *testing.T) {
 		})
 	}
 }
+
+// Version 0.5 ignores marks, so the real files must follow once there is space.
+func TestMarkGivesWayToFile(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		register(t, m, client.Service{Name: "web"})
+		must(t, m.Node.Services().SetMaintenance(t.Context(), "web", true, ""))
+		fill(m)
+		must(t, m.Node.Services().SetMaintenance(t.Context(), "", true, ""))
+		restartFull(t, m, true)
+		declare(t, m, "web") // it takes the drained registration over
+		m.Disk.SetFree(nodetest.DiskSize)
+		nodetest.Settle(settled)
+		for pattern, want := range map[string]int{"*.drained": 0, "*.added": 1, "*.json": 1} {
+			if got, _ := filepath.Glob(filepath.Join(m.Disk.Dir, "services", pattern)); len(got) != want {
+				t.Errorf("got the files %v for %s, want %d", got, pattern, want)
+			}
+		}
+	})
+}
