@@ -25,7 +25,8 @@ func DeletePrefix(ctx context.Context, ks Keyspace, prefix string) (deleted int,
 			return nil
 		}
 		_, err := ks.Update(ctx, changes, nil)
-		if errors.Is(err, ErrNeedsEventual) { // a strong keyspace rejects Update, so delete its keys one by one
+		// A strong keyspace rejects Update, and an update cannot delete a large set or map.
+		if errors.Is(err, ErrNeedsEventual) || errors.Is(err, ErrTooLarge) {
 			for i := range changes {
 				if _, err = ks.Delete(ctx, changes[i].Key, nil); err != nil {
 					return err

@@ -136,3 +136,15 @@ func TestPagesOfLargeUndo(t *testing.T) {
 		})
 	}
 }
+
+func TestDeletePrefixWithLargeSet(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		var lines strings.Builder
+		for i := range 5000 {
+			fmt.Fprintf(&lines, `{"verb":"set-add","key":"d/set","path":["%d"]}`+"\n", i)
+		}
+		s.do("import ks "+writeFile(t, lines.String()), "put ks/d/z 1", "put ks/other 1", "del --prefix ks/d/ --yes")
+		s.values("other=1")
+	})
+}
