@@ -100,6 +100,8 @@ type PastChange struct {
 	// RemovesKeyspace is true if the change is the removal of a keyspace that has been restored since, and
 	// an undo can revert the changes before it.
 	RemovesKeyspace bool `msgpack:",omitempty"`
+	// Late is true if the change may have been made well before Time, at which it arrived.
+	Late bool `msgpack:",omitempty"`
 }
 
 // A PastValue is the value of a key before or after a [PastChange].

@@ -274,7 +274,7 @@ func (r *removedRestore) listConflicts(ctx context.Context, t *bulk.Target) erro
 	}
 	conflicts := 0
 	err := bulk.Compare(t.Contents(ctx), bulk.GroupByKey(r.part.Changes()), func(have, want bulk.KeyState, now time.Time) error {
-		if len(have.Changes) == 0 || len(want.Changes) == 0 || !have.Differs(&want, now) {
+		if len(have.Changes) == 0 || len(want.Changes) == 0 || !have.Differs(&want, now) || have.IsPartOf(&want) {
 			return nil
 		}
 		conflicts++

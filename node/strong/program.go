@@ -33,7 +33,7 @@ func (s *Space) runProgram(ctx context.Context, c *client.StrongCall, q machine.
 	return client.StrongReply{Revision: uint64(d.Revision), Outcome: *d.Outcome}, nil
 }
 
-// keepLockMarks returns p, or a copy in which the steps that renew a Redis lock keep its mark. The local
+// keepLockMarks returns p, or a copy in which the steps that renew a Redis lock leave a mark. The local
 // state suffices, because a lock is renewed long after it was acquired, and its value names the holder.
 func (s *Space) keepLockMarks(p *program.Program) *program.Program {
 	marked := p
@@ -49,7 +49,7 @@ func (s *Space) keepLockMarks(p *program.Program) *program.Program {
 		if marked == p {
 			marked = &program.Program{Guards: p.Guards, Steps: slices.Clone(p.Steps)}
 		}
-		marked.Steps[i].LockIndex = program.NXMark
+		marked.Steps[i].LockIndex = program.RenewedMark
 	}
 	return marked
 }

@@ -159,6 +159,15 @@ func TestRestoreKeepsLocksThatTheListingMisses(t *testing.T) {
 			t.Errorf("got %v and the messages %q, want both locks listed", err, messages)
 		}
 		wantValues(t, m, "late=second plain=saved renewed=second")
+
+		// Such a key is more often data than a lock, so it returns with its keyspace.
+		if _, err := m.Node.API().Call(t.Context(), &client.Call{Op: client.OpRemoveKeyspace, Keyspace: "ks"}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := m.Node.RestoreKeyspace(t.Context(), "ks", nil); err != nil {
+			t.Fatal(err)
+		}
+		wantValues(t, m, "plain=saved renewed=second")
 	})
 }
 
@@ -193,11 +202,12 @@ func TestInterruptedRestoreOfLargeSet(t *testing.T) {
 				t.Errorf("the set has %d elements (%v), want %d", v.Len, err, want)
 			}
 		}
-		wantLen(size)
-		for _, last := range []string{"998", "999"} { // in byte order, so a whole number of updates remains
+		update(t, m, client.Change{Verb: client.VerbSetRemove, Key: "set", Path: contentsOf(t, m)[0].Path})
+		wantLen(size - 1)
+		for _, last := range []string{"998", "999"} { // in byte order
 			update(t, m, client.Change{Verb: client.VerbSetRemove, Key: "set", Path: []string{last}})
 		}
-		wantLen(size - 2)
+		wantLen(size - 3)
 	})
 }
 

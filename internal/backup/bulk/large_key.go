@@ -35,7 +35,7 @@ const (
 	lastTurn
 )
 
-// minEvidence is how many elements of the last turn must be missing to prove that a repair was interrupted.
+// minEvidence is how many elements the first and the last turn each need to prove that a repair was interrupted.
 const minEvidence = 16
 
 // sliceLimit leaves room in an update for the deletion of another type, and for the deadline.
@@ -223,23 +223,35 @@ func (k *KeyState) slicesByTurn(elements []element) iter.Seq[*KeyState] {
 	}
 }
 
-// unfinished returns the elements of want that have lacks, if an interrupted repair may have left have.
-// certain is false if the first slice has too few elements to prove that.
+// unfinished returns the elements of want that have lacks, if an interrupted repair may have left have. certain
+// is false if the first slice has too few elements to prove that, or clients have changed many of them since.
 func unfinished(have, want *KeyState) (missing []element, certain bool) {
 	if want.large == nil || have.Kind != want.Kind {
 		return nil, false
 	}
-	present, evidence := have.elements(), 0
+	present := have.elements()
+	var turns [lastTurn + 1]int
+	mismatches := 0
 	for _, e := range want.large {
-		switch found := contains(present, e); {
-		case e.turn == firstTurn && !found, e.turn == lastTurn && found:
-			return nil, false
-		case !found:
+		found := contains(present, e)
+		if !found && e.turn != firstTurn { // a client has removed such an element
 			missing = append(missing, e)
 		}
-		if e.turn == lastTurn {
-			evidence++
+		if e.turn == firstTurn && !found || e.turn == lastTurn && found {
+			mismatches++
 		}
+		turns[e.turn]++
 	}
-	return missing, evidence >= minEvidence
+	// In any other state, about half of both turns differ, or all of one.
+	evidence := min(turns[firstTurn], turns[lastTurn])
+	if mismatches > evidence/2 {
+		return nil, false
+	}
+	return missing, evidence >= minEvidence && mismatches <= evidence/8
+}
+
+// IsPartOf reports whether k is certainly what an interrupted repair has left of the large key want.
+func (k *KeyState) IsPartOf(want *KeyState) bool {
+	_, certain := unfinished(k, want)
+	return certain
 }

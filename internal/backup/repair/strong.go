@@ -57,7 +57,14 @@ func (w *Write) Step() program.Step {
 	if w.Want.Deadline != 0 {
 		s.Expiry = program.Expiry{Kind: program.At, Millis: w.Want.Deadline}
 	}
-	if w.Want.Deadline == 0 || w.WantOwner == managed.SetNX { // any other key with a TTL would become a lock
+	switch {
+	case w.Want.Deadline == 0:
+		s.LockIndex = w.Entry.LockIndex
+	case w.WantOwner == managed.RenewedNX:
+		s.LockIndex = program.RenewedMark
+	case w.WantOwner == managed.SetNX && w.Entry.LockIndex == program.RenewedMark:
+		s.LockIndex = program.NXMark
+	case w.WantOwner == managed.SetNX: // any other key with a TTL would become a lock
 		s.LockIndex = w.Entry.LockIndex
 	}
 	return s

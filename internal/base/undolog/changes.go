@@ -20,6 +20,7 @@ type Change struct {
 	Before, After           []*crdt.Cell
 	LargeBefore, LargeAfter bool
 	Removal                 bool // see Step.IsRemoval
+	Late                    bool // an undo that starts at AtMs skips the change; see Step.MadeBefore
 }
 
 const (
@@ -34,6 +35,8 @@ const (
 	flagLargeBefore = 1 << iota
 	flagLargeAfter
 	flagRemoval
+	_ // flagAuthor
+	flagLate
 )
 
 // sample returns the cells for a Change, and reports whether they are only a few.
@@ -101,7 +104,7 @@ func (l *Log) Changes(ctx context.Context, q Query, from *Cursor, limit int, liv
 		}
 		d := s.pop()
 		r := d.record()
-		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells(), r.flags&flagLargeBefore != 0, r.flags&flagLargeAfter != 0, r.flags&flagRemoval != 0}) {
+		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells(), r.flags&flagLargeBefore != 0, r.flags&flagLargeAfter != 0, r.flags&flagRemoval != 0, r.flags&flagLate != 0}) {
 			sc.next, next = cursor, &cursor
 		} else {
 			s.commit()
@@ -146,6 +149,9 @@ func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live)
 			}
 			if step.IsRemoval() {
 				flags |= flagRemoval
+			}
+			if step.MadeBefore(step.AtMs) {
+				flags |= flagLate
 			}
 			if !step.Unrecorded && (from == nil || newestFirst(*from, cursor) <= 0) {
 				sc.sorter.add(cursor, func(e *encoder) {

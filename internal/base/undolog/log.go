@@ -156,9 +156,16 @@ func (l *Log) Append(ch *crdt.Changes, from Source) {
 		}
 		return
 	}
+	unattributed := r // for the cells outside the runs, whose deletes have no time
+	if absence := l.longestAbsence(ch, copied, r.at); absence > 0 {
+		unattributed.flags |= flagUndated
+		if unattributed.delay = absence; len(ch.Added) > 0 {
+			unattributed.delay = max(absence, r.delay)
+		}
+	}
 	removed, added := 0, 0 // the cells before these indexes are queued
 	for _, run := range ch.Runs {
-		l.enqueueCells(r, ch.Removed[removed:run.FirstRemoved], ch.Added[added:run.FirstAdded])
+		l.enqueueCells(unattributed, ch.Removed[removed:run.FirstRemoved], ch.Added[added:run.FirstAdded])
 		part := r
 		if part.writer, part.author = run.Inc, author.Parse(run.Author); run.Inc == from.Self {
 			part.author = from.Author
@@ -175,7 +182,7 @@ func (l *Log) Append(ch *crdt.Changes, from Source) {
 		removed, added = run.EndRemoved, run.EndAdded
 		l.enqueueCells(part, ch.Removed[run.FirstRemoved:removed], ch.Added[run.FirstAdded:added])
 	}
-	l.enqueueCells(r, ch.Removed[removed:], ch.Added[added:])
+	l.enqueueCells(unattributed, ch.Removed[removed:], ch.Added[added:])
 }
 
 // describe returns the record for ch, without its author and its cells.
@@ -219,16 +226,19 @@ func (l *Log) describe(ch *crdt.Changes, from Source) record {
 		if len(ch.Added) == 0 {
 			r.delay = 0
 		}
-		r.delay = max(r.delay, l.longestAbsence(ch.Clock, r.at))
 	}
 	return r
 }
 
-// longestAbsence returns for how many milliseconds before nowMs one of the writers may have been unreachable.
-func (l *Log) longestAbsence(writers []crdt.Inc, nowMs int64) (longest int64) {
+// longestAbsence returns for how many milliseconds before nowMs one of the writers of ch may have been
+// unreachable. It returns 0 if ch removes no cell, or if all its cells are in runs.
+func (l *Log) longestAbsence(ch *crdt.Changes, outsideRuns int, nowMs int64) (longest int64) {
 	absentSince := l.store.opts.AbsentSince
-	for i := 0; i < len(writers) && absentSince != nil; i++ {
-		if since := absentSince(l.nodeOf(writers[i])); !since.IsZero() {
+	if absentSince == nil || outsideRuns == 0 || len(ch.Removed) == 0 {
+		return 0
+	}
+	for _, inc := range ch.Clock {
+		if since := absentSince(l.nodeOf(inc)); !since.IsZero() {
 			longest = max(longest, nowMs-since.UnixMilli())
 		}
 	}

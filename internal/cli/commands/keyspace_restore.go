@@ -30,7 +30,7 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 		Short: "Undo the removal of a keyspace, within its history period",
 		Long: "Undo 'keyspace rm'. This works within the keyspace's history period; 'keyspace ls --removed' lists the candidates. It restores\n" +
 			"the mode, settings, pools, and keys of every type with their expiry times, but no locks, lease sessions or ephemeral keys.\n" +
-			"The history from before the removal can be read again, but not undone.\n" +
+			"The history from before the removal returns too, so earlier changes can still be undone.\n" +
 			"The revisions and fencing tokens of a strong keyspace continue above all earlier ones. This requires admin, read and write permission,\n" +
 			"and in a secured cluster must be sent to a server.\n\n" +
 			"If clients have written to the name since the removal, or an earlier restore was interrupted, --wins or --as is required.\n" +

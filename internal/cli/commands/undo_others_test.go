@@ -2,6 +2,7 @@ package commands
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -92,23 +93,50 @@ func TestUndoSkipsLateDelete(t *testing.T) {
 // Anti-entropy does not carry the time of a delete, so the start of its node's absence stands in for it.
 func TestUndoSkipsDeleteFromEarlierAbsence(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
-		s, edge := shell{bed, all[0]}, shell{bed, all[2]}
+		all := bed.cluster.Form(nodetest.Shape{Agents: 5})
+		s, edge := shell{bed, all[0]}, shell{bed, all[4]}
 		s.do("put ks/gone old")
 		nodetest.Settle(time.Minute)
-		beforeAbsence := " --since " + pause() + "@a1"
+		beforeAbsence := " --since " + pause()
 		nodetest.Settle(time.Minute)
-		bed.cutOff("a3", "a1", "a2")
+		bed.cutOff("a5", "a1", "a2", "a3", "a4")
 		edge.do("del ks/gone")
 		edge.m.Restart() // so that only anti-entropy delivers the delete
 		nodetest.Settle(5 * time.Minute)
-		since := " --since " + pause() + "@a1"
-		s.do("put ks/bad 1")
+		since := " --since " + pause()
 		bed.cluster.Net.Heal()
 		nodetest.AwaitConverged(t, "ks", all...)
-		s.expect("undo ks"+since, codeOK, `(?s)skip +gone .*--late.*0 put, 1 deleted`)
-		s.expect("undo ks --dry-run --late"+since, codeOK, `put +gone`)
-		s.expect("undo ks"+beforeAbsence, codeOK, `put +gone`)
+		keepers := 0
+		for _, m := range all[:4] {
+			at := "@" + m.Name()
+			if bed.at(s.m, strings.Fields("history ks"+since+at)...).run().code != codeOK {
+				continue
+			}
+			keepers++
+			s.expect("undo ks"+since+at, codeOK, `(?s)skip +gone .*--late.*0 put`)
+			s.expect("undo ks --dry-run"+beforeAbsence+at, codeOK, `put +gone`)
+			s.expect(suggestedUndo(t, s.expect("history ks"+since+at, codeOK, "").stderr, "delete")+" --dry-run", codeOK, `put +gone`)
+		}
+		if keepers < 2 {
+			t.Errorf("only %d nodes keep the history", keepers)
+		}
+	})
+}
+
+func TestUndoWaitsForSlowKeeperWithMoreHistory(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, returned := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/a good")
+		pause()
+		returned.m.Stop()
+		since := pause()
+		s.do("put ks/a bad")
+		returned.m.Start()
+		nodetest.AwaitConverged(t, "ks", all...)
+		returned.do("history ks --since " + since) // connects, which would time out with the delay
+		bed.cluster.Net.SetDelay(testnet.Route{From: "a1", To: "a2", Traffic: testnet.Streams}, 2*time.Second)
+		returned.expect("undo ks --dry-run --timeout 1m --since "+since, codeOK, "history of node a1")
 	})
 }
 

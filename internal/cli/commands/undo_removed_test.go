@@ -20,18 +20,44 @@ func TestUndoReachesBackBeyondRemoval(t *testing.T) {
 		early := pause()
 		agent.do("put ks/b bad", "del ks/c")
 		beforeRemoval := pause()
-		server.do("keyspace rm ks", "keyspace restore ks")
-		nodetest.Settle(10 * time.Second)
-		server.do("put ks/d new")
+		server.do("keyspace rm ks", "keyspace restore ks", "put ks/d new", "put ks/e new")
+		pause()
 
 		agent.expect("keyspace info ks", codeOK, "back to the creation of the keyspace")
 		agent.expect("undo ks --deletes --since "+early, codeOK, "1 put, 0 deleted, 0 equal, 0 skipped")
 		agent.do(suggestedUndo(t, agent.expect("history ks --since "+early, codeOK, `\(removal\)`).stderr, "1 put of b"))
-		server.values("a=good c=good d=new")
+		server.values("a=good c=good d=new e=new")
 		agent.do("keyspace rollback ks --to " + beforeRemoval)
 		server.values("a=good b=bad d=good")
 		agent.do("undo ks --since " + early)
 		server.values("a=good c=good d=good")
+	})
+}
+
+// A restore also writes values that the removal has not removed. They do not cancel out.
+func TestUndoBeyondRemovalKeepsOtherWritesOfRestore(t *testing.T) {
+	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {
+		server.do("put ks/a good", "put ks/b good")
+		period := " --since " + pause()
+		server.do("put ks/a bad", "put ks/b bad")
+		period += " --until " + pause()
+		server.do("keyspace rm ks")
+		pause()
+		agent.do("put ks/a fresh")
+		pause()
+		server.do("keyspace restore ks --wins missing")
+		pause()
+		server.expect("undo ks"+period, codeOK, `skip +a .*changed since`)
+		server.values("a=fresh b=good")
+	})
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		heal()
+		nodetest.Settle(30 * time.Second)
+		remover.do("keyspace restore ks")
+		pause()
+		remover.expect("undo ks --since 1h", codeOK, `(?s)skip +changed .*skip +n .*skip +new `)
+		remover.expect("counter get ks/n", codeOK, "^111\n")
+		remover.expect("get ks/changed", codeOK, "^late")
 	})
 }
 
@@ -254,7 +280,7 @@ func TestUndoKeepsUnmarkedRestoreThatWasRepeated(t *testing.T) {
 		nodetest.Settle(10 * time.Second)
 		agent.do("put ks/b bad")
 		pause()
-		agent.expect("undo ks --since "+early, codeOK, `skip +a .*may have been restored`)
+		agent.expect("undo ks --since "+early, codeOK, "0 put, 1 deleted, 1 equal")
 		server.values("a=good")
 	})
 }

@@ -35,6 +35,7 @@ type Burst struct {
 	author author
 	prefix string // of all keys
 	oneKey bool
+	late   bool // some change has arrived late
 	wide   bool // the keys are in several top-level directories
 	index  int  // ascending from the newest burst
 
@@ -144,7 +145,7 @@ func placeOf(c client.PastChange) place {
 }
 
 func (g *Grouper) add(b *Burst, c client.PastChange) {
-	b.oneKey = b.oneKey && c.Key == b.prefix
+	b.oneKey, b.late = b.oneKey && c.Key == b.prefix, b.late || c.Late
 	b.Count, b.First, b.prefix = b.Count+1, c.Time.UTC(), commonPrefix(b.prefix, c.Key)
 	if reason := obstacle(c); reason != "" {
 		b.skipped, b.obstacle = b.skipped+1, reason
@@ -202,6 +203,7 @@ func (b *Burst) merged() Burst {
 	}
 	m := *puts
 	m.Count, m.deleted, m.First = puts.Count+deletes.Count, deletes.Count, deletes.First
+	m.late = puts.late || deletes.late
 	m.skipped, m.obstacle = puts.skipped+deletes.skipped, cmp.Or(puts.obstacle, deletes.obstacle)
 	m.prefix, m.oneKey = commonPrefix(puts.prefix, deletes.prefix), puts.oneKey && deletes.oneKey
 	if deletes.Last.After(m.Last) {
@@ -300,6 +302,9 @@ func (b *Burst) command(keyspace, node string) string {
 	words = append(words, "--since", display.Timestamp(b.First)+"@"+node, "--until", display.Timestamp(b.Last))
 	if b.Deletes {
 		words = append(words, "--deletes")
+	}
+	if b.late {
+		words = append(words, "--late")
 	}
 	if b.author.client != "" {
 		words = append(words, "--client", b.author.client)

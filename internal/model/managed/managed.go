@@ -49,6 +49,7 @@ const (
 	// SetNX is a key that Redis's SET NX or SETNX has written, and that has a TTL. Nothing tells
 	// a lock from an idempotency key.
 	SetNX
+	RenewedNX // a key of the kind SetNX that a plain SET has renewed
 	Fence     // the mark of a Consul prefix that is in an eventual keyspace
 	Push      // a push of "meshkv files", or a host's report
 	PushChunk // contents of pushed files, named by their hash
@@ -80,6 +81,8 @@ func Classify(e Entry) Kind {
 		return ConsulLock
 	case e.Bound:
 		return Bound
+	case e.HasTTL && e.LockIndex == program.RenewedMark:
+		return RenewedNX
 	case e.HasTTL && e.LockIndex != 0:
 		return SetNX
 	case strings.HasSuffix(e.Key, LastStartSuffix):
@@ -154,6 +157,7 @@ var rules = [...]struct {
 	ConsulLock: {[...]sources{Create: never, Overwrite: never, Delete: never}, undo.Bound},
 	Semaphore:  {[...]sources{Create: saved, Overwrite: never, Delete: never}, undo.Bound},
 	SetNX:      {[...]sources{Create: saved, Overwrite: never, Delete: never}, undo.Bound},
+	RenewedNX:  {[...]sources{Create: always, Overwrite: never, Delete: never}, undo.Bound},
 	Fence:      {[...]sources{Create: never, Overwrite: never, Delete: never}, undo.Fenced},
 	// A host never goes back to an older push by itself, so removing a push would split the fleet.
 	Push:      {[...]sources{Create: always, Overwrite: never, Delete: never}, undo.Pushed},

@@ -162,7 +162,7 @@ func (o *Outline) planElement(e Element) part {
 		step.Removed = withoutKeyTTL(step.Removed)
 		u.back(u.state.resolve(step))
 	}
-	if u.found || u.unknown {
+	if u.found || u.unknown || u.crossing != nil {
 		p.Plan = u.plan(o.nowMs)
 	}
 	p.Skipped = cmp.Or(p.Skipped, u.lateReason())

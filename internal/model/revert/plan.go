@@ -27,7 +27,9 @@ type Step struct {
 	Choice Choice
 	ByUndo bool // an undo has written it
 	// Former is true if the step belongs to a removed keyspace, from which the key's has been restored.
-	Former  bool
+	Former bool
+	// Matches is true if a Neutral step would be selected if it were an ordinary write.
+	Matches bool
 	Removed []*crdt.Cell // a cell whose value has been erased has the kind 0
 	Added   []crdt.Dot
 }
@@ -44,7 +46,7 @@ const (
 	// in effect, as if it had arrived in time.
 	Late
 	// Neutral is the removal of a keyspace, or a write of its restore. The two cancel out, so a run
-	// continues across them.
+	// continues across them, provided that the restore has written the value that was removed.
 	Neutral
 )
 

@@ -71,12 +71,20 @@ func (r *replacement) rewind(e Element) (before []*crdt.Cell, overtaken bool) {
 		if step.AtMs < r.then.atMs || step.AtMs == r.then.atMs && foreign {
 			break
 		}
-		if step.Choice != Late {
+		switch step.Choice {
+		case Late:
+		case Neutral:
+			u.backNeutral(u.state.resolve(step))
+		default:
 			overtaken = overtaken || foreign && len(step.Added) > 0
 			u.state.back(u.state.resolve(step))
 		}
 	}
-	return u.state.cells(), overtaken
+	if u.crossing != nil {
+		u.crossing.crossed = true
+		u.checkCrossing()
+	}
+	return u.state.cells(), overtaken || u.blocked
 }
 
 // element returns the cell that reads return if the key has the given kind, or nil.

@@ -52,12 +52,13 @@ type change struct {
 	atMs           int64
 	choice         Choice
 	byUndo, former bool
+	matches        bool
 	added, removed []*crdt.Cell
 }
 
 // resolve looks up the cells that step has added. s must be the state after the step.
 func (s *state) resolve(step Step) change {
-	ch := change{atMs: step.AtMs, choice: step.Choice, byUndo: step.ByUndo, former: step.Former, removed: step.Removed}
+	ch := change{atMs: step.AtMs, choice: step.Choice, byUndo: step.ByUndo, former: step.Former, matches: step.Matches, removed: step.Removed}
 	for _, dot := range step.Added {
 		if c := s.find(dot); c != nil {
 			ch.added = append(ch.added, c)

@@ -29,6 +29,8 @@ type unit struct {
 	late    bool         // some change is Late
 	paused  bool         // a Neutral change has written target, and the run may continue before it
 
+	crossing *crossing // nil until a write of a keyspace's restore is found
+
 	restored   *Value // the value that the newest change, an undo, has written; nil once that is found
 	restoredMs int64  // the time of that undo
 	rest       *unit  // takes the changes before those that the undo has reverted
@@ -87,19 +89,6 @@ func (u *unit) back(ch change) {
 	}
 }
 
-// backNeutral passes a Neutral change. Unless the run continues before the restore, its target is the
-// restored value.
-func (u *unit) backNeutral(ch change) {
-	switch {
-	case !u.found, u.ended, u.paused:
-	case len(ch.added) > 0:
-		u.paused, u.target = true, u.state.cells()
-	default: // the run starts between the removal and the restore
-		u.thenMs = ch.atMs
-	}
-	u.state.back(ch)
-}
-
 // seekRestored sets u.rest if the state before ch is the one that the undo has restored. It gives
 // up at a change that the undo has left in effect, such as a concurrent put.
 func (u *unit) seekRestored(ch change) {
@@ -125,6 +114,9 @@ func (u *unit) wroteTarget(ch change) bool {
 
 func (u *unit) extendRun(ch change) {
 	u.found, u.paused, u.thenMs = true, false, ch.atMs
+	if u.crossing != nil {
+		u.crossing.crossed = true
+	}
 	if deadline, ok := ch.renewal(); ok {
 		u.renewed = max(u.renewed, deadline)
 	} else {
@@ -190,6 +182,7 @@ func (u *unit) compare(nowMs int64) (p Plan, ok bool) {
 	if u.unknown {
 		p.Skipped = undo.Unknown
 	}
+	p.Skipped = cmp.Or(p.Skipped, u.checkCrossing())
 	if !u.found {
 		return p, false
 	}

@@ -17,8 +17,12 @@ import (
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
-// stragglerTimeout is how long a read waits for the other keepers once one has the answer.
-const stragglerTimeout = time.Second
+const (
+	// stragglerTimeout is how long a read waits for the other keepers once one has the whole answer.
+	stragglerTimeout = time.Second
+	// gapTimeout applies instead if that answer has a gap. A keeper with more history takes longer to read it.
+	gapTimeout = 30 * time.Second
+)
 
 // Call reads the past of a keyspace. A call from a peer reads this node's history. Any other call
 // must be for an eventual keyspace, and gets the best answer of its keepers.
@@ -80,17 +84,27 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 	pages, errs := make([]client.Past, len(keepers)), make([]error, len(keepers))
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	startTimeout := sync.OnceValue(func() *time.Timer { return time.AfterFunc(stragglerTimeout, cancel) })
+	timeout := gapTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	afterWhole := sync.OnceValue(func() *time.Timer { return time.AfterFunc(stragglerTimeout, cancel) })
+	afterGap := sync.OnceValue(func() *time.Timer { return time.AfterFunc(max(timeout, stragglerTimeout), cancel) })
 	var wg sync.WaitGroup
 	for i, keeper := range keepers {
 		wg.Go(func() {
-			if pages[i], errs[i] = k.ask(ctx, keeper.name, c); errs[i] == nil {
-				startTimeout()
+			switch pages[i], errs[i] = k.ask(ctx, keeper.name, c); {
+			case errs[i] != nil:
+			case pages[i].Gap == "":
+				afterWhole()
+			default:
+				afterGap()
 			}
 		})
 	}
 	wg.Wait()
-	startTimeout().Stop()
+	afterWhole().Stop()
+	afterGap().Stop()
 
 	var answers []client.Past
 	var reasons []string

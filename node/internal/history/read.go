@@ -237,6 +237,7 @@ func (r *reader) addVisible(c undolog.Change) {
 	name, marked := c.Author.SplitClient()
 	change := client.PastChange{Key: c.Key, Time: time.UnixMilli(c.AtMs), Old: old, New: updated, Client: name, Origin: r.nodeOf(c.Author, c.Writer)}
 	change.RestoresKeyspace = marked && r.restoresKeyspace(c.Author, func(atMs int64) bool { return c.AtMs < atMs })
+	change.Late = c.Late
 	change.RemovesKeyspace = r.continues && r.log == r.removed && c.Removal
 	written := after.Version != before.Version && (old == nil || !after.Modified.Before(before.Modified))
 	if c.Author.Node == "" && after.Origin != "" && written {

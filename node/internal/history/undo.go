@@ -242,6 +242,17 @@ func (u *undoer) noteClient(name string) {
 
 // choose says whether the request selects s.
 func (u *undoer) choose(s *undolog.Step) revert.Choice {
+	switch {
+	case !u.cancelsOut(s):
+		return u.match(s)
+	case u.request.Rollback: // it also lists the keys that the restore has omitted
+		return revert.Selected
+	}
+	return revert.Neutral
+}
+
+// match is like choose, but takes s for an ordinary write.
+func (u *undoer) match(s *undolog.Step) revert.Choice {
 	q, action := u.request, undo.Put
 	if len(s.Added) == 0 {
 		action = undo.Delete
@@ -249,10 +260,6 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 	name, _ := s.Author.SplitClient()
 	node, authored := u.nodeOf(s.Author, s.Writer), s.Author.Node != ""
 	switch {
-	case u.cancelsOut(s) && q.Rollback: // it also lists the keys that the restore has omitted
-		return revert.Selected
-	case u.cancelsOut(s):
-		return revert.Neutral
 	case q.Only != "" && q.Only != action:
 		return revert.Unselected
 	case s.Unrecorded:
@@ -282,7 +289,7 @@ func (u *undoer) cancelsOut(s *undolog.Step) bool {
 
 // mayRestore reports whether s may be part of the restore of a removed keyspace.
 func (u *undoer) mayRestore(s *undolog.Step) bool {
-	if s.InPredecessor() || u.query.Predecessor != nil && u.request.Rollback {
+	if u.query.Predecessor != nil { // reverting such a write returns to the value before the removal
 		return false
 	}
 	madeBefore := func(atMs int64) bool { return s.AtMs < atMs || s.MadeBefore(atMs) }

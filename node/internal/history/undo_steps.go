@@ -39,10 +39,12 @@ func (r *stepReader) step(s *undolog.Step) (revert.Step, bool) {
 	if s.AtMs < r.undoer.sinceMs {
 		return revert.Step{}, false
 	}
-	return revert.Step{
+	step := revert.Step{
 		AtMs: s.AtMs, Choice: r.undoer.choose(s), ByUndo: isUndo(s.Author.Client), Former: s.InPredecessor(),
 		Removed: r.cells(s.Removed), Added: s.Added,
-	}, true
+	}
+	step.Matches = step.Choice == revert.Neutral && r.undoer.match(s) != revert.Unselected
+	return step, true
 }
 
 // note is like step, but also takes notes. It must be called once for each change of the key.
