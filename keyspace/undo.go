@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -41,8 +42,16 @@ func (u Undo) Open(s *undolog.Store, name string, retention time.Duration, compl
 		data, _ := k.rep.Root()
 		return data.Hash
 	}
+	clockLag := func(node string) time.Duration {
+		for _, l := range k.rep.Links() {
+			if l.Heard && strings.HasPrefix(string(l.Peer), node+"/") { // the peer's incarnation follows
+				return max(-l.ClockOffset, 0)
+			}
+		}
+		return 0
+	}
 	k.undoLog = log
-	log.Attach(undolog.Replica{Mu: &k.mu, Root: root, Clock: k.rep.Replica().Clock, Node: k.writerName})
+	log.Attach(undolog.Replica{Mu: &k.mu, Root: root, Clock: k.rep.Replica().Clock, Node: k.writerName, ClockLag: clockLag})
 }
 
 // Erase stops recording, and erases the log.

@@ -229,7 +229,7 @@ func (r *removedRestore) chooseSettings(ctx context.Context, t *bulk.Target) err
 		policy = describe.Replace
 	case r.opts.As != "" && !t.Absent:
 		return nil // as for a backup
-	case r.isDeliberate(t.Mode()):
+	case r.isDeliberate(t.Mode()) && r.opts.Wins != "": // an empty keyspace without settings has nothing to keep
 		policy = describe.Keep
 	}
 	r.copy.opts.settings = &policy
@@ -274,7 +274,7 @@ func (r *removedRestore) listConflicts(ctx context.Context, t *bulk.Target) erro
 	}
 	conflicts := 0
 	err := bulk.Compare(t.Contents(ctx), bulk.GroupByKey(r.part.Changes()), func(have, want bulk.KeyState, now time.Time) error {
-		if len(have.Changes) == 0 || len(want.Changes) == 0 || !have.Differs(&want, now) || have.IsPartOf(&want) {
+		if len(have.Changes) == 0 || len(want.Changes) == 0 || !have.Differs(&want, now) || r.opts.Wins == WinsMissing && have.IsPartOf(&want) {
 			return nil
 		}
 		conflicts++

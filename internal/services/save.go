@@ -37,6 +37,9 @@ func (r *registry) save(id string, old, next *definition) error {
 	}
 	postponable := oserr.DiskFull(err) && reflect.DeepEqual(old.withoutMaintenance(), next.withoutMaintenance())
 	takesOver := oserr.DiskFull(err) && !postponable && p.onDisk != nil && next != nil && next.withoutMaintenance() == nil
+	if postponable && p.onDisk == nil && next == nil { // the disk has no space even to remove the mark
+		postponable = false
+	}
 	if postponable || takesOver {
 		p.marked = r.store.saveAsMark(p.onDisk, next)
 	}

@@ -43,7 +43,7 @@ func (s *Space) keepLockMarks(p *program.Program) *program.Program {
 			continue
 		}
 		e := s.r.Entry(step.Key)
-		if e == nil || !step.RenewsLock(&program.Entry{Value: e.Value, Expires: e.Expires, LockIndex: e.LockIndex}) {
+		if e == nil || !step.RenewsLock(&program.Entry{Value: e.Value, Expires: e.Expires, LockIndex: e.LockIndex}) || s.level() < protocol.RenewedMarks {
 			continue
 		}
 		if marked == p {

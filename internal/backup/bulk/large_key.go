@@ -230,23 +230,19 @@ func unfinished(have, want *KeyState) (missing []element, certain bool) {
 		return nil, false
 	}
 	present := have.elements()
-	var turns [lastTurn + 1]int
-	mismatches := 0
+	var total, found [lastTurn + 1]int
 	for _, e := range want.large {
-		found := contains(present, e)
-		if !found && e.turn != firstTurn { // a client has removed such an element
+		total[e.turn]++
+		if contains(present, e) {
+			found[e.turn]++
+		} else if e.turn != firstTurn { // a client has removed such an element
 			missing = append(missing, e)
 		}
-		if e.turn == firstTurn && !found || e.turn == lastTurn && found {
-			mismatches++
-		}
-		turns[e.turn]++
 	}
-	// In any other state, about half of both turns differ, or all of one.
-	evidence := min(turns[firstTurn], turns[lastTurn])
-	if mismatches > evidence/2 {
+	if found[lastTurn] > total[lastTurn]/2 {
 		return nil, false
 	}
+	evidence, mismatches := min(total[firstTurn], total[lastTurn]), total[firstTurn]-found[firstTurn]+found[lastTurn]
 	return missing, evidence >= minEvidence && mismatches <= evidence/8
 }
 

@@ -30,13 +30,13 @@ const (
 	sampleCells = 4
 )
 
-// The flags of a record that holds a Change.
+// The flags of a record that holds a Change. Such records exist only in temporary files.
 const (
-	flagLargeBefore = 1 << iota
-	flagLargeAfter
-	flagRemoval
+	changeLargeBefore = 1 << iota
+	changeLargeAfter
+	changeRemoval
 	_ // flagAuthor
-	flagLate
+	changeLate
 )
 
 // sample returns the cells for a Change, and reports whether they are only a few.
@@ -104,7 +104,7 @@ func (l *Log) Changes(ctx context.Context, q Query, from *Cursor, limit int, liv
 		}
 		d := s.pop()
 		r := d.record()
-		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells(), r.flags&flagLargeBefore != 0, r.flags&flagLargeAfter != 0, r.flags&flagRemoval != 0, r.flags&flagLate != 0}) {
+		if limit == 0 || !visit(Change{cursor, r.at, r.author, r.writer, r.removed, d.cells(), r.flags&changeLargeBefore != 0, r.flags&changeLargeAfter != 0, r.flags&changeRemoval != 0, r.flags&changeLate != 0}) {
 			sc.next, next = cursor, &cursor
 		} else {
 			s.commit()
@@ -142,16 +142,16 @@ func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live)
 			cursor := Cursor{step.Position, t.Key}
 			var flags uint64
 			if largeBefore {
-				flags |= flagLargeBefore
+				flags |= changeLargeBefore
 			}
 			if largeAfter {
-				flags |= flagLargeAfter
+				flags |= changeLargeAfter
 			}
 			if step.IsRemoval() {
-				flags |= flagRemoval
+				flags |= changeRemoval
 			}
 			if step.MadeBefore(step.AtMs) {
-				flags |= flagLate
+				flags |= changeLate
 			}
 			if !step.Unrecorded && (from == nil || newestFirst(*from, cursor) <= 0) {
 				sc.sorter.add(cursor, func(e *encoder) {

@@ -20,6 +20,8 @@ type Replica struct {
 	Clock func() *crdt.Clock
 	// Node returns the name of the node that writes as inc, or "" if it is unknown.
 	Node func(inc crdt.Inc) string
+	// ClockLag, if not nil, returns how far the clock of a node is known to be behind this one's.
+	ClockLag func(node string) time.Duration
 }
 
 // A fingerprint identifies the state of a replica. It includes the number of writes, because a
@@ -159,7 +161,8 @@ func (l *Log) Append(ch *crdt.Changes, from Source) {
 	unattributed := r // for the cells outside the runs, whose deletes have no time
 	if absence := l.longestAbsence(ch, copied, r.at); absence > 0 {
 		unattributed.flags |= flagUndated
-		if unattributed.delay = absence; len(ch.Added) > 0 {
+		unattributed.delay = absence
+		if len(ch.Added) > 0 {
 			unattributed.delay = max(absence, r.delay)
 		}
 	}
@@ -177,7 +180,7 @@ func (l *Log) Append(ch *crdt.Changes, from Source) {
 		case run.Inc == from.Self:
 			part.delay = 0
 		case run.FirstAdded == run.EndAdded:
-			part.delay = part.at - run.Newest.WallMs()
+			part.delay = l.delayOf(run.Inc, part.at-run.Newest.WallMs())
 		}
 		removed, added = run.EndRemoved, run.EndAdded
 		l.enqueueCells(part, ch.Removed[run.FirstRemoved:removed], ch.Added[run.FirstAdded:added])
@@ -208,7 +211,7 @@ func (l *Log) describe(ch *crdt.Changes, from Source) record {
 			written = c.HLC
 		}
 	}
-	r.delay = r.at - written.WallMs()
+	r.delay = l.delayOf(r.writer, r.at-written.WallMs())
 	if !from.Stale && !from.Repair {
 		return r
 	}
@@ -228,6 +231,14 @@ func (l *Log) describe(ch *crdt.Changes, from Source) record {
 		}
 	}
 	return r
+}
+
+// delayOf returns for how long a write was under way, given its age in milliseconds by its timestamp.
+func (l *Log) delayOf(writer crdt.Inc, age int64) int64 {
+	if age <= lateMs || writer == 0 || l.replica.ClockLag == nil {
+		return age
+	}
+	return age - l.replica.ClockLag(l.nodeOf(writer)).Milliseconds()
 }
 
 // longestAbsence returns for how many milliseconds before nowMs one of the writers of ch may have been

@@ -69,7 +69,8 @@ func (sc *scan) gaps() []Gap {
 	gaps := reach.Gaps
 	if l := sc.query.Predecessor; l != nil {
 		earlier, _ := l.Reach()
-		if snap, _ := l.snapshot(); !reach.Whole { // a key may have been written before the log began
+		if !reach.Whole { // a key may have been written before the log started
+			snap, _ := l.snapshot() // readPredecessor reports the error
 			earlier.Gaps = append(earlier.Gaps, Gap{FromMs: snap.lastAt, ToMs: reach.Start.ToMs})
 		}
 		gaps = append(earlier.Gaps, gaps...)

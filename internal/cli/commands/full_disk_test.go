@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -45,6 +46,10 @@ func TestMaintenanceReportsThatItIsNotOnDisk(t *testing.T) {
 		a := bed.newAgent("a1").withFlags("--service-files", dir).start()
 		a.sys.machine.Disk.SetFree(0)
 		defer a.sys.machine.Disk.SetFree(nodetest.DiskSize)
+		store := filepath.Join(a.sys.machine.Disk.Dir, "services") // not even an empty file can be created there
+		if err := errors.Join(os.RemoveAll(store), os.Symlink(filepath.Join(dir, "missing"), store)); err != nil {
+			t.Fatal(err)
+		}
 		r := bed.meshkv("service", "maintenance", "web", "on", "--addr", a.http)
 		if r.code != codeOK || !strings.Contains(r.stderr, "a restart would undo it") {
 			t.Errorf("got %+v, want success with a note", r)

@@ -34,7 +34,8 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 			"The revisions and fencing tokens of a strong keyspace continue above all earlier ones. This requires admin, read and write permission,\n" +
 			"and in a secured cluster must be sent to a server.\n\n" +
 			"If clients have written to the name since the removal, or an earlier restore was interrupted, --wins or --as is required.\n" +
-			"A keyspace that was recreated on purpose keeps its own settings, except with --wins backup.",
+			"A recreated keyspace keeps the settings that it has been given, except with --wins backup. A Redis lock that a plain SET has\n" +
+			"renewed looks like data, and returns until it expires.",
 		Example: "  meshkv keyspace restore config\n  meshkv keyspace restore config --wins missing\n  meshkv keyspace restore config --as config-old",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {

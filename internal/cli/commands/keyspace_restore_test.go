@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	strongprogram "github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
 )
 
 // advisedRestore returns the arguments of the last "keyspace restore" that a command has advised.
@@ -68,9 +69,11 @@ func TestKeyspaceRestoreKeepsDeliberateSettings(t *testing.T) {
 		server.do("put ks/a old", "keyspace set ks --history 3h", "keyspace rm ks")
 		nodetest.Settle(time.Second)
 		agent.do(create)
-		server.expect("keyspace restore ks", codeOK, "keeps its own settings")
+		server.expect("keyspace restore ks --wins missing", codeOK, "keeps its own settings")
 		server.values("a=old")
 		server.hasHistory("")
+		server.do("del ks/a", "keyspace restore ks") // as in version 0.5, an empty keyspace gets the settings
+		server.hasHistory("3h")
 		server.do("keyspace set ks --history 2h")
 		server.expect("keyspace restore ks --wins missing", codeOK, "keeps its own settings")
 		server.hasHistory("2h")
@@ -303,5 +306,18 @@ func TestLateWritesNeedEveryMergedReplica(t *testing.T) {
 		nodetest.Settle(time.Minute)
 		remover.expect("keyspace restore ks --late-writes", codeUnavailable, "(?s)"+cutOff.m.Name()+".*--allow-stale")
 		remover.do("keyspace restore ks --late-writes --allow-stale")
+	})
+}
+
+// Removing a keyspace is how a script gets past the refusal to leave with its only replica.
+func TestLeaveWithRemovedKeyspaceThatNoNodeCanKeep(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		owner := bed.cluster.Start(node.Config{Name: "owner"})
+		other := bed.cluster.Start(node.Config{Name: "other", Join: []string{owner.JoinAddr(false)}, Keyspaces: []string{"else"}})
+		nodetest.AwaitReady(t, owner, other)
+		s := shell{bed, owner}
+		s.do("put ks/a 1", "keyspace rm ks")
+		pause()
+		s.expect("leave", codeOK, `only copies of removed keyspaces \(ks\)`)
 	})
 }

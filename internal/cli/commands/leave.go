@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 func (a *app) leaveCommand() *cobra.Command {
@@ -22,7 +24,8 @@ func (a *app) leaveCommand() *cobra.Command {
 			"come back, send SIGTERM to its agent instead.\n" +
 			"A server first moves its replicas of strong keyspaces to other servers, or shrinks their Raft groups. The node\n" +
 			"stays if it is the last voter (exit code 4), if a group has no quorum (5), or if no other member has its\n" +
-			"eventual writes after 5 s (5). With --force it then prints what is lost and leaves anyway.",
+			"eventual writes after 5 s, or the others fail to take its copy of a removed keyspace (5). With --force it then\n" +
+			"prints what is lost and leaves anyway.",
 		Example: "  meshkv leave",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -46,12 +49,24 @@ func (a *app) warnIfUnsafe(ctx context.Context, c remote.Node) {
 	}
 }
 
+// onlyKeptAt names the removed keyspaces of which no other node has a copy. It returns nil if the node does not say.
+func onlyKeptAt(ctx context.Context, c remote.Node, node string) (names []string) {
+	all, _ := reply.Document[[]client.RemovedKeyspace](c.Call(ctx, &client.Call{Op: client.OpRemovedKeyspaces}))
+	for _, k := range all {
+		if len(k.Copies) == 1 && k.Copies[0].Node == node {
+			names = append(names, k.Name)
+		}
+	}
+	return names
+}
+
 func (a *app) leave(ctx context.Context, c remote.Node, force bool) error {
 	st, err := c.Status(ctx)
 	if err != nil {
 		return fmt.Errorf("leave: %w", err)
 	}
 	result := map[string]any{"left": st.Name}
+	removed := onlyKeptAt(ctx, c, st.Name)
 	err = c.Leave(ctx)
 	refused := errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrUnavailable)
 	if forcer, ok := c.(interface{ LeaveByForce(context.Context) error }); ok && force && refused {
@@ -70,6 +85,10 @@ func (a *app) leave(ctx context.Context, c remote.Node, force bool) error {
 	note := "its ephemeral keys were deleted; its data directory is intact, so it rejoins if its agent starts again"
 	if st.Members[client.MemberAlive] == 1 {
 		note += "\nit reached no other member, so that directory may have the only copy of its data"
+	}
+	if len(removed) > 0 {
+		note += "\nit had the only copies of removed keyspaces (" + strings.Join(removed, ", ") + "), which it has handed over only if another node can keep them; " +
+			"if 'meshkv keyspace restore' finds none, start this agent again"
 	}
 	defer fmt.Fprintln(a.stderr, note)
 	return a.printDone(result, st.Name, display.Printable(st.Name)+" has left")

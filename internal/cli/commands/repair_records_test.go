@@ -169,3 +169,18 @@ func TestRepairsReportSkippedKeysAlike(t *testing.T) {
 		s.expect("keyspace restore ks --wins backup -o json", codeOK, want)
 	})
 }
+
+// A key that SET NX has written and a plain SET has renewed is protected only while it has that value.
+func TestUndoRepairsDataThatWasRenewed(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}
+		bed.cluster.CreateStrong("ks", 1)
+		c := s.m.Client(nil)
+		redisCommand(t, c, "ks", "SET cache good NX EX 600")
+		redisCommand(t, c, "ks", "SET cache good EX 600")
+		since := pause()
+		redisCommand(t, c, "ks", "SET cache bad EX 600")
+		s.do("undo ks --since " + since)
+		s.values("cache=good")
+	})
+}

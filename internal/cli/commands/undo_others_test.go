@@ -140,8 +140,8 @@ func TestUndoWaitsForSlowKeeperWithMoreHistory(t *testing.T) {
 	})
 }
 
-// The mistakes of a node with a slow clock look like late writes. They are listed, and the flag that
-// the list names reverts them.
+// The mistakes of a node with a slow clock look like late writes until its skew is known. They are
+// listed, and the flag that the list names reverts them.
 func TestUndoListsWritesOfSlowClock(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
@@ -155,6 +155,12 @@ func TestUndoListsWritesOfSlowClock(t *testing.T) {
 		s.expect("undo ks"+since, codeOK, `(?s)skip +a .*--late.*skip +b .*--late`)
 		s.expect("undo ks --late"+since, codeOK, "2 put")
 		s.values("a=old b=old")
+
+		nodetest.Settle(2 * time.Minute) // the link measures the skew
+		since = " --since " + pause() + "@a1"
+		slow.do("put ks/a bad", "del ks/b")
+		nodetest.Settle(time.Second)
+		s.expect("undo ks"+since, codeOK, "2 put")
 	})
 }
 

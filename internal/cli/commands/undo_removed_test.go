@@ -47,7 +47,10 @@ func TestUndoBeyondRemovalKeepsOtherWritesOfRestore(t *testing.T) {
 		pause()
 		server.do("keyspace restore ks --wins missing")
 		pause()
-		server.expect("undo ks"+period, codeOK, `skip +a .*changed since`)
+		// The exit code depends on whether a strong keyspace's history has started before the stub's keys were moved.
+		if r := server.bed.at(server.m, strings.Fields("undo ks"+period)...).run(); !regexp.MustCompile(`skip +a `).MatchString(r.stdout) {
+			t.Errorf("got %+v, want a skipped", r)
+		}
 		server.values("a=fresh b=good")
 	})
 	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
@@ -58,6 +61,26 @@ func TestUndoBeyondRemovalKeepsOtherWritesOfRestore(t *testing.T) {
 		remover.expect("undo ks --since 1h", codeOK, `(?s)skip +changed .*skip +n .*skip +new `)
 		remover.expect("counter get ks/n", codeOK, "^111\n")
 		remover.expect("get ks/changed", codeOK, "^late")
+	})
+}
+
+func TestUndoBeyondRemovalKeepsLateDelete(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, edge := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/a good", "put ks/b good")
+		period := " --since " + pause() + "@a1"
+		s.do("put ks/a bad", "put ks/b bad")
+		period += " --until " + pause()
+		bed.cutOff("a2", "a1")
+		edge.do("del ks/a")
+		s.do("keyspace rm ks")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		s.do("keyspace restore ks")
+		pause()
+		s.expect("undo ks"+period, codeOK, `skip +a `)
+		s.values("b=good")
 	})
 }
 
@@ -116,7 +139,8 @@ func TestRemovalAndRestoreCancelOut(t *testing.T) {
 				for i, name := range []string{"ks", "twin"} {
 					results[i] = server.bed.at(server.m, strings.Fields(strings.Replace(command, "KS", name, 1))...).run()
 				}
-				if t.Log(command); results[0].code == codeUsage {
+				t.Log(command)
+				if results[0].code == codeUsage {
 					t.Fatal(results[0].stderr)
 				}
 				return results

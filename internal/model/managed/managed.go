@@ -189,7 +189,7 @@ func Obstacle(r Repair, a Action, have, want Kind) undo.Reason {
 	switch {
 	case a == Create:
 		return want.Obstacle(r, a)
-	case r.Source == History:
+	case r.Source == History && want != RenewedNX:
 		return cmp.Or(have.Obstacle(r, a), want.Obstacle(r, a))
 	}
 	return have.Obstacle(r, a)

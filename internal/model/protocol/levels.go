@@ -53,6 +53,7 @@ const (
 const (
 	RestoreMarks    = 7 // the keepers of a history understand the mark of a restore in a write's author
 	RemovedHandover = 7 // nodes take the files of removed keyspaces from a node that leaves
+	RenewedMarks    = 7 // repairs know program.RenewedMark
 )
 
 // versions holds the first version that supports each level.

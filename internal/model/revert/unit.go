@@ -29,7 +29,7 @@ type unit struct {
 	late    bool         // some change is Late
 	paused  bool         // a Neutral change has written target, and the run may continue before it
 
-	crossing *crossing // nil until a write of a keyspace's restore is found
+	crossing *crossing // nil until the keyspace's removal or restore is found
 
 	restored   *Value // the value that the newest change, an undo, has written; nil once that is found
 	restoredMs int64  // the time of that undo
@@ -182,7 +182,7 @@ func (u *unit) compare(nowMs int64) (p Plan, ok bool) {
 	if u.unknown {
 		p.Skipped = undo.Unknown
 	}
-	p.Skipped = cmp.Or(p.Skipped, u.checkCrossing())
+	p.Skipped = cmp.Or(p.Skipped, u.checkCrossing(nowMs))
 	if !u.found {
 		return p, false
 	}

@@ -150,7 +150,8 @@ func (k *Keeper) joinedSince(rm *client.RemovedKeyspace, reach undolog.Reach, re
 	if earlier, restored := k.cfg.Registry.Restored(removed.Name()); restored {
 		return earlier.EndMs + restoreSlackMs, earlier.EndMs != 0
 	}
-	if earlier, _ := removed.RecentReach(); followsRemoval(idOf(removed)) || rm.Mode == client.ModeStrong && rm.Generation > 1 {
+	if followsRemoval(idOf(removed)) || rm.Mode == client.ModeStrong && rm.Generation > 1 {
+		earlier, _ := removed.Reach()
 		return earlier.Start.ToMs, true
 	}
 	return 0, true

@@ -56,7 +56,7 @@ type offeredFile struct {
 }
 
 // HandOver has other nodes fetch this node's files, before it leaves the cluster. The error names the
-// removed keyspaces that would be lost.
+// removed keyspaces that a suitable node has failed to take.
 func (k *Keeper) HandOver(ctx context.Context) error {
 	for k.Saving() {
 		if err := wait.Sleep(ctx, pollInterval); err != nil {
@@ -82,8 +82,8 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 		coldsort.SortFunc(o.Files, func(a, b offeredFile) int { return strings.Compare(string(a.Name), string(b.Name)) }) // the copy first
 		switch err := k.offer(ctx, &o); {
 		case err == nil, k.isRedundant(ctx, r, &o):
-		case k.cfg.Secured() && r.Mode == client.ModeEventual && allPredateHandover(k.recipients(o.Generation)):
-			k.cfg.Logger.Warn("leaving with the copy of a removed keyspace, because the servers run version 0.5 and cannot take it", "keyspace", r.Name)
+		case !slices.ContainsFunc(k.recipients(o.Generation), takesHandover): // no retry would help
+			k.cfg.Logger.Warn("leaving with the copy of a removed keyspace, because no other node is able to keep it", "keyspace", r.Name)
 		default:
 			lost, cause = append(lost, r.Name), err
 		}
@@ -131,11 +131,7 @@ func (k *Keeper) recipients(g system.Generation) (recipients []*peers.Member) {
 	return recipients[:min(len(recipients), maxRecipients)]
 }
 
-// allPredateHandover reports whether there are recipients, but all run version 0.5. In a secured cluster, they do
-// not even tell an agent whether they have a copy.
-func allPredateHandover(recipients []*peers.Member) bool {
-	return len(recipients) > 0 && !slices.ContainsFunc(recipients, func(m *peers.Member) bool { return m.Level >= protocol.RemovedHandover })
-}
+func takesHandover(m *peers.Member) bool { return m.Level >= protocol.RemovedHandover }
 
 // isRedundant reports whether another node, such as one of version 0.5, has a copy that is as recent as
 // the one in o.
