@@ -25,7 +25,7 @@ func rewriteKey(t *testing.T, m *nodetest.Machine, rng *rand.Rand) {
 		}
 	}
 	changes = append(changes, client.Change{Verb: client.VerbDelete, Key: "k"})
-	kind, first, stride := rng.IntN(9), 2000*rng.IntN(3), 1+rng.IntN(2)
+	kind, first, stride := rng.IntN(15), 700*rng.IntN(3), 1+rng.IntN(2)
 	switch kind {
 	case 0:
 	case 1:
@@ -35,7 +35,7 @@ func rewriteKey(t *testing.T, m *nodetest.Machine, rng *rand.Rand) {
 	default:
 		for i := range []int{3, 1500, 2500}[rng.IntN(3)] {
 			c := client.Change{Verb: client.VerbSetAdd, Key: "k", Path: []string{fmt.Sprintf("%05d", first+stride*i)}}
-			if kind > 5 {
+			if kind > 6 {
 				c.Verb, c.Value = client.VerbMapPut, fmt.Append(nil, rng.IntN(2))
 			}
 			changes = append(changes, c)
@@ -74,7 +74,7 @@ func TestRestoreOfLargeKeys(t *testing.T) {
 			rewriteKey(t, m, rng)
 			file, want := save(t, m), contentsOf(t, m)
 			rewriteKey(t, m, rng)
-			writes := rng.IntN(6)
+			writes := max(rng.IntN(8)-4, 0)
 			_, _, _ = file.restore(m, exact, func() error { // it fails unless it needs few writes
 				if writes--; writes < 0 {
 					return client.ErrUnavailable
