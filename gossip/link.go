@@ -91,8 +91,9 @@ type link struct {
 	merged      bool     // this replica has received everything that the peer had at some time on this link
 	deletesHeld bool     // the circuit breaker held back the deletes of the last anti-entropy round
 
-	clockOffset time.Duration // how far the peer's clock is ahead of ours; see updateClockOffset
-	clockSample time.Duration // the lower bound for the offset that the peer's last summary gave
+	clockOffset   time.Duration // how far the peer's clock is ahead of ours; see updateClockOffset
+	clockOffsetAt int64         // when clockOffset last changed noticeably
+	clockSample   time.Duration // the lower bound for the offset that the peer's last summary gave
 
 	// Anti-entropy rounds.
 	behind       bool   // queued ops were dropped, and no round has started since

@@ -152,6 +152,8 @@ type LinkStats struct {
 	// is valid only if the field Heard is true, which means that a summary has arrived.
 	ClockOffset time.Duration
 	Heard       bool
+	// ClockOffsetAge is for how long ClockOffset has been about the same.
+	ClockOffsetAge time.Duration
 }
 
 // Neighbours returns the current incarnations of the linked peers, as sent in their
@@ -225,6 +227,7 @@ func (r *Replicator) Links() []LinkStats {
 		out = append(out, LinkStats{
 			Peer: l.peer, Role: l.role, QueuedOps: l.queuedOps(), QueuedBytes: l.queuedBytes, Choked: l.choked, Behind: l.behind,
 			Session: l.round != nil, InSync: l.inSync, Unequal: l.unequal, ClockOffset: l.clockOffset, Heard: l.gotSummary,
+			ClockOffsetAge: time.Duration(r.nowNs - l.clockOffsetAt),
 		})
 	}
 	return out

@@ -132,7 +132,11 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 	}
 	l.peerCells = int(min(s.root.Data.Count, math.MaxInt32))
 	l.peerEmpty = l.peerCells == 0
+	previous := l.clockOffset
 	l.updateClockOffset(s.wallMs, r.wallNs)
+	if first || (l.clockOffset-previous).Abs() > minQueueing/2 {
+		l.clockOffsetAt = r.nowNs
+	}
 	if l.inSync = l.rootAtSummary == s.root; l.inSync {
 		r.join.matched = true
 		r.markConverged(l)

@@ -44,7 +44,8 @@ func (u Undo) Open(s *undolog.Store, name string, retention time.Duration, compl
 	}
 	clockLag := func(node string) time.Duration {
 		for _, l := range k.rep.Links() {
-			if l.Heard && strings.HasPrefix(string(l.Peer), node+"/") { // the peer's incarnation follows
+			steady := l.Heard && l.ClockOffsetAge >= time.Minute       // a stalled link briefly looks like a slow clock
+			if steady && strings.HasPrefix(string(l.Peer), node+"/") { // the peer's incarnation follows
 				return max(-l.ClockOffset, 0)
 			}
 		}

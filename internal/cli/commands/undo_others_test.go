@@ -82,11 +82,10 @@ func TestUndoSkipsLateDelete(t *testing.T) {
 		nodetest.AwaitConverged(t, "ks", all...)
 		bed.cluster.Net.SetDelay(testnet.Route{From: "a2", To: "a1", Traffic: testnet.Streams}, 3*time.Second)
 		edge.do("del ks/gone")
-		nodetest.Settle(100 * time.Millisecond)
-		bed.cluster.Net.Heal() // a steady delay would look like a slow clock
 		since := " --since " + pause() + "@a1"
 		s.do("put ks/bad 1")
 		nodetest.Settle(5 * time.Second)
+		bed.cluster.Net.Heal()
 		s.expect("undo ks"+since, codeOK, `(?s)skip +gone .*--late.*0 put, 1 deleted`)
 	})
 }
@@ -157,7 +156,7 @@ func TestUndoListsWritesOfSlowClock(t *testing.T) {
 		s.expect("undo ks --late"+since, codeOK, "2 put")
 		s.values("a=old b=old")
 
-		nodetest.Settle(2 * time.Minute) // the link measures the skew
+		nodetest.Settle(3 * time.Minute) // the link measures the skew
 		since = " --since " + pause() + "@a1"
 		slow.do("put ks/a bad", "del ks/b")
 		nodetest.Settle(time.Second)
