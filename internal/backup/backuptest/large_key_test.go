@@ -13,8 +13,8 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
-// rewriteKey replaces the key "k" with a random value, which is mostly a set or map that takes several updates.
-func rewriteKey(t *testing.T, m *nodetest.Machine, rng *rand.Rand) {
+// rewriteKey replaces the key "k" with a random value. Most kinds are sets or maps, which may take several updates.
+func rewriteKey(t *testing.T, m *nodetest.Machine, rng *rand.Rand, kind int) {
 	var changes []client.Change
 	for _, c := range contentsOf(t, m) {
 		switch c.Verb {
@@ -25,7 +25,7 @@ func rewriteKey(t *testing.T, m *nodetest.Machine, rng *rand.Rand) {
 		}
 	}
 	changes = append(changes, client.Change{Verb: client.VerbDelete, Key: "k"})
-	kind, first, stride := rng.IntN(15), 700*rng.IntN(3), 1+rng.IntN(2)
+	first, stride := 700*rng.IntN(3), 1+rng.IntN(2)
 	switch kind {
 	case 0:
 	case 1:
@@ -71,9 +71,13 @@ func TestRestoreOfLargeKeys(t *testing.T) {
 		}
 		exact := backup.RestoreOptions{Wins: backup.WinsBackup, Exact: true}
 		for round := range 40 {
-			rewriteKey(t, m, rng)
+			kind := rng.IntN(11)
+			rewriteKey(t, m, rng, kind)
 			file, want := save(t, m), contentsOf(t, m)
-			rewriteKey(t, m, rng)
+			if round%2 == 0 {
+				kind = rng.IntN(11)
+			}
+			rewriteKey(t, m, rng, kind)
 			writes := max(rng.IntN(8)-4, 0)
 			_, _, _ = file.restore(m, exact, func() error { // it fails unless it needs few writes
 				if writes--; writes < 0 {
