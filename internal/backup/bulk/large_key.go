@@ -239,7 +239,7 @@ func unfinished(have, want *KeyState) (missing []element, certain bool) {
 			missing = append(missing, e)
 		}
 	}
-	if found[lastTurn] > total[lastTurn]/2 {
+	if found[lastTurn] > total[lastTurn]/2 || found[firstTurn]+found[middleTurn] == 0 {
 		return nil, false
 	}
 	evidence, mismatches := min(total[firstTurn], total[lastTurn]), total[firstTurn]-found[firstTurn]+found[lastTurn]

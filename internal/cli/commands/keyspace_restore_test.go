@@ -321,3 +321,16 @@ func TestLeaveWithRemovedKeyspaceThatNoNodeCanKeep(t *testing.T) {
 		s.expect("leave", codeOK, `only copies of removed keyspaces \(ks\)`)
 	})
 }
+
+func TestLeaveKeepsRemovedKeyspaceWhilePeerIsDown(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s := shell{bed, all[0]}
+		s.do("put ks/a 1")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.cutOff("a2", "a1")
+		nodetest.Settle(time.Minute)
+		s.do("put ks/b 1", "keyspace rm ks")
+		s.expect("leave", codeUnavailable, "no other node has taken: ks")
+	})
+}

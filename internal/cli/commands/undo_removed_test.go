@@ -70,7 +70,7 @@ func TestUndoBeyondRemovalKeepsLateDelete(t *testing.T) {
 		s, edge := shell{bed, all[0]}, shell{bed, all[1]}
 		s.do("put ks/a good", "put ks/b good")
 		period := " --since " + pause() + "@a1"
-		s.do("put ks/a bad", "put ks/b bad")
+		s.do("put ks/a bad --ttl 3m", "put ks/b bad")
 		period += " --until " + pause()
 		bed.cutOff("a2", "a1")
 		edge.do("del ks/a")
@@ -78,7 +78,7 @@ func TestUndoBeyondRemovalKeepsLateDelete(t *testing.T) {
 		bed.cluster.Net.Heal()
 		nodetest.Settle(time.Minute)
 		s.do("keyspace restore ks")
-		pause()
+		nodetest.Settle(5 * time.Minute)
 		s.expect("undo ks"+period, codeOK, `skip +a `)
 		s.values("b=good")
 	})

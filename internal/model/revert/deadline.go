@@ -96,7 +96,7 @@ func (w *deadlineWalk) plan(whole *unit, nowMs int64) (have, want int64, skipped
 	u := &w.unit
 	have = deadlineOf(u.live)
 	for ; u != nil && u.found; u = u.rest {
-		u.checkCrossing(nowMs)
+		u.checkCrossing()
 		want = whole.lastDeadline(deadlineOf(u.before()), nowMs)
 		if want == have || !u.blocked || len(u.live) == 0 {
 			return have, want, ""

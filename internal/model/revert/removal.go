@@ -8,6 +8,7 @@ import (
 // A crossing is what a unit has seen of the removal of its keyspace, and of the restore.
 type crossing struct {
 	restored, removed []*crdt.Cell // the state after the newest Neutral change, and before the oldest
+	atMs              int64        // the time of the newest one
 	matches           bool         // see Step.Matches
 	crossed           bool         // the run includes a change before the restore
 }
@@ -16,7 +17,7 @@ type crossing struct {
 // restored value.
 func (u *unit) backNeutral(ch change) {
 	if omitted := !u.found; u.crossing == nil && (!ch.former || omitted) { // a restore omits a key that has a late delete
-		u.crossing = &crossing{restored: u.state.cells()}
+		u.crossing = &crossing{restored: u.state.cells(), atMs: ch.atMs}
 	}
 	switch {
 	case !u.found, u.ended, u.paused:
@@ -34,12 +35,12 @@ func (u *unit) backNeutral(ch change) {
 // checkCrossing handles a restore that has written something other than the removed value, such as a write
 // that only another replica had. That is a change like any other, so no run crosses it. The result is not empty
 // if the user may have meant to revert it.
-func (u *unit) checkCrossing(nowMs int64) undo.Reason {
+func (u *unit) checkCrossing() undo.Reason {
 	c := u.crossing
 	if c == nil {
 		return ""
 	}
-	restored, removed := valueOf(c.restored, nowMs, u.element), valueOf(c.removed, nowMs, u.element)
+	restored, removed := valueOf(c.restored, c.atMs, u.element), valueOf(c.removed, c.atMs, u.element)
 	opaque := restored.Kind == crdt.KindLog || restored.Kind == crdt.KindBounded // their cells differ, and no undo writes them
 	if restored.equal(removed) || opaque && restored.Kind == removed.Kind {
 		return ""

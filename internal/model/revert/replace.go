@@ -82,7 +82,7 @@ func (r *replacement) rewind(e Element) (before []*crdt.Cell, overtaken bool) {
 	}
 	if u.crossing != nil {
 		u.crossing.crossed = true
-		u.checkCrossing(r.now.atMs)
+		u.checkCrossing()
 	}
 	return u.state.cells(), overtaken || u.blocked
 }

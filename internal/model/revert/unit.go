@@ -182,7 +182,7 @@ func (u *unit) compare(nowMs int64) (p Plan, ok bool) {
 	if u.unknown {
 		p.Skipped = undo.Unknown
 	}
-	p.Skipped = cmp.Or(p.Skipped, u.checkCrossing(nowMs))
+	p.Skipped = cmp.Or(p.Skipped, u.checkCrossing())
 	if !u.found {
 		return p, false
 	}

@@ -82,7 +82,7 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 		coldsort.SortFunc(o.Files, func(a, b offeredFile) int { return strings.Compare(string(a.Name), string(b.Name)) }) // the copy first
 		switch err := k.offer(ctx, &o); {
 		case err == nil, k.isRedundant(ctx, r, &o):
-		case !slices.ContainsFunc(k.recipients(o.Generation), takesHandover): // no retry would help
+		case !k.mayBeTaken(o.Generation): // no retry would help
 			k.cfg.Logger.Warn("leaving with the copy of a removed keyspace, because no other node is able to keep it", "keyspace", r.Name)
 		default:
 			lost, cause = append(lost, r.Name), err
@@ -116,12 +116,10 @@ func (k *Keeper) offer(ctx context.Context, o *offer) error {
 	return failure
 }
 
-// recipients returns the nodes to which to offer the files of g, the best first. In a secured cluster, only
-// servers may read them.
+// recipients returns the nodes to which to offer the files of g, the best first.
 func (k *Keeper) recipients(g system.Generation) (recipients []*peers.Member) {
-	serversOnly := g.Mode == client.ModeStrong || k.cfg.Secured()
 	for _, m := range k.cfg.Directory.View().Others() {
-		if canKeep(m) && (m.IsServer() || !serversOnly && m.Holds(g.Name)) {
+		if canKeep(m) && k.mayRead(m, g) {
 			recipients = append(recipients, m)
 		}
 	}
@@ -131,7 +129,17 @@ func (k *Keeper) recipients(g system.Generation) (recipients []*peers.Member) {
 	return recipients[:min(len(recipients), maxRecipients)]
 }
 
-func takesHandover(m *peers.Member) bool { return m.Level >= protocol.RemovedHandover }
+// mayRead reports whether m may have the files of g. In a secured cluster, only servers may.
+func (k *Keeper) mayRead(m *peers.Member, g system.Generation) bool {
+	return m.IsServer() || g.Mode != client.ModeStrong && !k.cfg.Secured() && m.Holds(g.Name)
+}
+
+// mayBeTaken reports whether some other member could take the files of g, now or once it has returned.
+func (k *Keeper) mayBeTaken(g system.Generation) bool {
+	return slices.ContainsFunc(k.cfg.Directory.View().Others(), func(m *peers.Member) bool {
+		return m.Level >= protocol.RemovedHandover && k.mayRead(m, g)
+	})
+}
 
 // isRedundant reports whether another node, such as one of version 0.5, has a copy that is as recent as
 // the one in o.
