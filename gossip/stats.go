@@ -152,7 +152,7 @@ type LinkStats struct {
 	// is valid only if the field Heard is true, which means that a summary has arrived.
 	ClockOffset time.Duration
 	Heard       bool
-	// ClockOffsetAge is for how long ClockOffset has been about the same.
+	// ClockOffsetAge is for how long the summaries have shown about the same ClockOffset.
 	ClockOffsetAge time.Duration
 }
 
@@ -227,7 +227,7 @@ func (r *Replicator) Links() []LinkStats {
 		out = append(out, LinkStats{
 			Peer: l.peer, Role: l.role, QueuedOps: l.queuedOps(), QueuedBytes: l.queuedBytes, Choked: l.choked, Behind: l.behind,
 			Session: l.round != nil, InSync: l.inSync, Unequal: l.unequal, ClockOffset: l.clockOffset, Heard: l.gotSummary,
-			ClockOffsetAge: time.Duration(r.nowNs - l.clockOffsetAt),
+			ClockOffsetAge: time.Duration(l.summaryAt - l.clockOffsetAt),
 		})
 	}
 	return out
