@@ -173,7 +173,9 @@ func (r *roster) tick(now time.Time, budget int) []action {
 		acts = append(acts, action{kind: kind, name: m.Name, addr: m.Addr, verify: verify})
 	}
 	r.alive, r.failed, r.monitor.Members = alive, failed, alive+1
-	r.monitor.NoteLinks(now, lacksAllLinks(now, active, r.wants))
+	// A node that starts without TCP learns of no live member, but its answers to pings keep it alive for the others.
+	unjoined := alive == 0 && failed > 0 && r.links == 0 && r.monitor.Probed(now)
+	r.monitor.NoteLinks(now, unjoined || lacksAllLinks(now, active, r.wants))
 	r.pullLimiter.SetLimitAt(now, rate.Limit(min(maxPulls, maxPulledMembers/float64(1+alive))/joinBackoff.Seconds()))
 	if a, ok := r.tickSearch(now); ok {
 		acts = append(acts, a)

@@ -29,6 +29,7 @@ var fixedPlans = map[string]string{
 	"DNS on a full and a hung disk":       "open servers=1 agents=1 workloads=dns,keys,sets,batches fault/full-disk+agent+restart+long fault/hung-disk+agent+long",
 	"restarts without space or memory":    "open servers=1 agents=1 workloads=dns fault/low-disk+agent+restart fault/memory-limit+agent+restart",
 	"DNS beside a refused clock":          "open servers=1 agents=2 workloads=dns fault/wrong-clock+agent+restart+long",
+	"DNS beside a restart without TCP":    "open servers=2 agents=1 workloads=dns fault/no-tcp-one+restart+long",
 	"SET NX keys of a removed keyspace":   "open servers=1 agents=1 workloads=redis-locks remove/redis-locks",
 	"a leader during a removal":           "open servers=1 agents=1 workloads=leaders remove/leaders+busy",
 	"a removal beside a writer":           "open servers=1 agents=1 workloads=keys,limits remove/keys+busy",

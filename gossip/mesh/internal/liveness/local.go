@@ -32,7 +32,7 @@ type Local struct {
 	Starved bool
 	// WarmingUp is true if the node has just started, perhaps together with many others.
 	WarmingUp bool
-	// Isolated is true if the node cannot replicate with any peer, although SWIM reports live members.
+	// Isolated is true if the node cannot replicate with any peer, although SWIM reports live members or pings it.
 	// The node publishes this, because no other member can tell: each knows only its own links.
 	Isolated bool
 }
@@ -41,6 +41,8 @@ type Local struct {
 type Monitor struct {
 	// Members is the number of live members, including this node.
 	Members int
+	// LastPacket is when the node last received a packet of the membership protocol.
+	LastPacket time.Time
 
 	starvedUntil  time.Time
 	linklessSince time.Time // zero unless the node lacks all its links
@@ -71,6 +73,16 @@ func (m *Monitor) NoteLinks(now time.Time, linkless bool) {
 	case now.Sub(m.linklessSince) >= IsolatedAfter:
 		m.isolated = true
 	}
+}
+
+// Probed reports whether other members evidently still ping the node. Pings arrive at random, about once
+// per second, so an isolated node waits longer before it concludes that they have stopped.
+func (m *Monitor) Probed(now time.Time) bool {
+	window := IsolatedAfter - 2*time.Second // the last packet of a peer that has crashed must not isolate the node
+	if m.isolated {
+		window = 4 * IsolatedAfter
+	}
+	return now.Sub(m.LastPacket) < window
 }
 
 func (m *Monitor) large() bool { return m.Members > overlay.MaxComplete }

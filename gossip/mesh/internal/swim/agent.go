@@ -124,6 +124,8 @@ type Counters struct {
 // at another address. It is safe for concurrent use, but Start and Stop must alternate.
 type Agent struct {
 	Count Counters
+	// LastPacket is when the latest UDP packet has arrived, in Unix nanoseconds.
+	LastPacket atomic.Int64
 
 	cfg       Config
 	host      Host

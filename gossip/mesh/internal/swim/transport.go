@@ -15,6 +15,7 @@ import (
 
 // HandlePacket handles a packet for which [IsTraffic] holds. It does not retain b.
 func (a *Agent) HandlePacket(b []byte, from net.Addr, at time.Time) {
+	a.LastPacket.Store(at.UnixNano())
 	a.vouchToPeer(b, from)
 	// If the queue is full, drop the packet before the duplicate filter records it.
 	// Otherwise the filter would also drop the retransmissions.
