@@ -124,6 +124,9 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		OnRemove: func(id holdings.ID, ks *keyspace.Keyspace) func(context.Context) error {
 			return n.removed.DropEventual(id, ks)
 		},
+		OnMove: func(id holdings.ID, ks *keyspace.Keyspace) func(context.Context) error {
+			return n.removed.SaveMoved(id, ks)
+		},
 	})
 	n.env.Inquire = n.replicas.Inquire
 	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Mesh: n.mesh})

@@ -64,7 +64,7 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 		m.count.inc(&m.count.TimersLate)
 	}
 	m.refreshLinkLiveness(now)
-	m.roster.monitor.LastPacket = time.Unix(0, m.swim.LastPacket.Load())
+	m.roster.monitor.NotePings(now, m.swim.Pings.Load())
 	wasPartial := m.roster.partial()
 	acts := m.roster.tick(now, maxDialing-int(m.dialing.Load()))
 	var obsolete []*Link // to be replaced by direct or encrypted links

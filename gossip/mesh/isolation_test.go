@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -164,5 +165,22 @@ func TestForceLeaveOfMemberWithoutLinks(t *testing.T) {
 		time.Sleep(waitTimeout)
 		d.kill()
 		allSee(others, waitTimeout, StatusFailed, "d")
+	})
+}
+
+// The new process knows no member, but its answers to pings keep the old record alive.
+func TestMemberThatRestartsWithoutTCPFails(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		nodes := c.formSettled(3)
+		others, old := nodes[:2], nodes[2]
+		c.blockTCP(nameOf(2), "")
+		old.kill()
+		c.startAt(2, old.self.inc+1, netip.MustParseAddrPort(old.Addr()).Port(), nil, others[0].Addr())
+		time.Sleep(30 * time.Second)
+		allSee(others, time.Second, StatusFailed, nameOf(2))
+		c.net.Heal()
+		allSee(others, waitTimeout, StatusAlive, nameOf(2))
 	})
 }

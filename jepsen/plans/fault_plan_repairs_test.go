@@ -315,6 +315,10 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 	for _, f := range features {
 		f.enterScope()
 	}
+	if r.anyDiskFaulty() { // such a node keeps no copy
+		r.endLastingFault()
+		r.pass(time.Until(r.faultsEnd))
+	}
 	if res := r.attempt(at, "keyspace", "rm", keyspace); res.code != codeNotFound { // a repetition may find it removed
 		r.require(res)
 	}

@@ -334,3 +334,22 @@ func TestLeaveKeepsRemovedKeyspaceWhilePeerIsDown(t *testing.T) {
 		s.expect("leave", codeUnavailable, "no other node has taken: ks")
 	})
 }
+
+// The puts of a node that has restarted while cut off move to the next generation, but its deletes cannot.
+func TestKeyspaceRestoreKeepsDeleteOfRestartedNode(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, edge := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/gone old", "put ks/kept old", "counter add ks/n 1")
+		nodetest.Settle(10 * time.Second)
+		bed.cutOff("a2", "a1")
+		edge.m.Restart()
+		edge.do("del ks/gone", "put ks/new late", "counter add ks/n 10")
+		s.do("keyspace rm ks")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		s.do("keyspace restore ks --wins backup")
+		s.takeCounter("11")
+		s.values("kept=old new=late")
+	})
+}

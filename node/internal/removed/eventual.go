@@ -25,7 +25,7 @@ import (
 // A keeper saves a copy and all cells. Any other replica saves only what the removal had not seen.
 func (k *Keeper) DropEventual(id holdings.ID, ks *keyspace.Keyspace) (awaitDrop func(context.Context) error) {
 	g := system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}
-	if ks.Settings().HistoryRetention() == 0 || system.IsReadOnly(id.Name) || k.destroyer(g) != nil {
+	if !k.keeps(g, ks) {
 		return ks.Drop()
 	}
 	replica := ks.Undo()
@@ -57,6 +57,30 @@ func (k *Keeper) DropEventual(id holdings.ID, ks *keyspace.Keyspace) (awaitDrop 
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
 		defer cancel()
 		return drop(ctx)
+	}
+}
+
+// keeps reports whether the removed keyspace g, of which ks was the replica, can be restored.
+func (k *Keeper) keeps(g system.Generation, ks *keyspace.Keyspace) bool {
+	return ks.Settings().HistoryRetention() != 0 && !system.IsReadOnly(g.Name) && k.destroyer(g) == nil
+}
+
+// SaveMoved implements replicas.Config.OnMove. Only values move to the next generation, so a restore needs
+// this replica's late writes for their deletes.
+func (k *Keeper) SaveMoved(id holdings.ID, ks *keyspace.Keyspace) (save func(context.Context) error) {
+	g := system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}
+	replica, seen := ks.Undo(), k.cfg.Registry.Seen(g)
+	cells, clock := replica.DroppedCells(k.cfg.Now())
+	f := file{g, original.CellsName(clock, false)}
+	if !k.keeps(g, ks) || !k.hasLateWrites(replica, clock, seen) || !k.store.begin(f) {
+		return nil
+	}
+	return func(context.Context) error {
+		at := position{writes: writesOf(clock, seen), erased: k.lastErasure(g, replica)}
+		k.save(f, at, func(w io.Writer) error {
+			return original.WriteCells(w, clock, cells.Next, cmp.Or(seen, crdt.NewClock()))
+		})
+		return nil
 	}
 }
 

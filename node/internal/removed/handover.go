@@ -119,7 +119,7 @@ func (k *Keeper) offer(ctx context.Context, o *offer) error {
 // recipients returns the nodes to which to offer the files of g, the best first.
 func (k *Keeper) recipients(g system.Generation) (recipients []*peers.Member) {
 	for _, m := range k.cfg.Directory.View().Others() {
-		if canKeep(m) && k.mayRead(m, g) {
+		if canKeep(m) && (m.IsServer() || k.agentsMayKeep(g) && m.Holds(g.Name)) {
 			recipients = append(recipients, m)
 		}
 	}
@@ -129,15 +129,15 @@ func (k *Keeper) recipients(g system.Generation) (recipients []*peers.Member) {
 	return recipients[:min(len(recipients), maxRecipients)]
 }
 
-// mayRead reports whether m may have the files of g. In a secured cluster, only servers may.
-func (k *Keeper) mayRead(m *peers.Member, g system.Generation) bool {
-	return m.IsServer() || g.Mode != client.ModeStrong && !k.cfg.Secured() && m.Holds(g.Name)
+// agentsMayKeep reports whether the files of g may go to nodes other than servers.
+func (k *Keeper) agentsMayKeep(g system.Generation) bool {
+	return g.Mode != client.ModeStrong && !k.cfg.Secured()
 }
 
 // mayBeTaken reports whether some other member could take the files of g, now or once it has returned.
 func (k *Keeper) mayBeTaken(g system.Generation) bool {
 	return slices.ContainsFunc(k.cfg.Directory.View().Others(), func(m *peers.Member) bool {
-		return m.Level >= protocol.RemovedHandover && k.mayRead(m, g)
+		return m.Level >= protocol.RemovedHandover && (m.IsServer() || k.agentsMayKeep(g) && m.MayHold(g.Name))
 	})
 }
 

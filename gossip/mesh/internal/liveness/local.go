@@ -21,6 +21,8 @@ const (
 	// IsolatedAfter is how long a node may lack all its links before it is isolated. It leaves time
 	// for a dial to time out and be repeated.
 	IsolatedAfter = 8 * time.Second
+	// maxPingPause allows for chance: a member is pinged about once per second on average.
+	maxPingPause = 30 * time.Second
 )
 
 // Local is this node's own condition. It is similar to Lifeguard's local health.
@@ -41,12 +43,12 @@ type Local struct {
 type Monitor struct {
 	// Members is the number of live members, including this node.
 	Members int
-	// LastPacket is when the node last received a packet of the membership protocol.
-	LastPacket time.Time
 
 	starvedUntil  time.Time
 	linklessSince time.Time // zero unless the node lacks all its links
 	isolated      bool
+	pings         uint64 // see NotePings
+	pingedUntil   time.Time
 }
 
 // TimerFired records that a timer scheduled for due has fired, and reports whether it was late.
@@ -75,15 +77,15 @@ func (m *Monitor) NoteLinks(now time.Time, linkless bool) {
 	}
 }
 
-// Probed reports whether other members evidently still ping the node. Pings arrive at random, about once
-// per second, so an isolated node waits longer before it concludes that they have stopped.
-func (m *Monitor) Probed(now time.Time) bool {
-	window := IsolatedAfter - 2*time.Second // the last packet of a peer that has crashed must not isolate the node
-	if m.isolated {
-		window = 4 * IsolatedAfter
+// NotePings records how many pings the node has received so far.
+func (m *Monitor) NotePings(now time.Time, count uint64) {
+	if count != m.pings {
+		m.pings, m.pingedUntil = count, now.Add(maxPingPause)
 	}
-	return now.Sub(m.LastPacket) < window
 }
+
+// Pinged reports whether other members still ping the node, and so count it as alive.
+func (m *Monitor) Pinged(now time.Time) bool { return now.Before(m.pingedUntil) }
 
 func (m *Monitor) large() bool { return m.Members > overlay.MaxComplete }
 

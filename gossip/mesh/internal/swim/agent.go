@@ -124,8 +124,8 @@ type Counters struct {
 // at another address. It is safe for concurrent use, but Start and Stop must alternate.
 type Agent struct {
 	Count Counters
-	// LastPacket is when the latest UDP packet has arrived, in Unix nanoseconds.
-	LastPacket atomic.Int64
+	// Pings counts the UDP pings that have named this node.
+	Pings atomic.Uint64
 
 	cfg       Config
 	host      Host

@@ -15,7 +15,10 @@ import (
 
 // HandlePacket handles a packet for which [IsTraffic] holds. It does not retain b.
 func (a *Agent) HandlePacket(b []byte, from net.Addr, at time.Time) {
-	a.LastPacket.Store(at.UnixNano())
+	var p ping
+	if first := firstMessage(b); first[0] == pingType && decode(first, &p) && p.Node == a.cfg.Name {
+		a.Pings.Add(1)
+	}
 	a.vouchToPeer(b, from)
 	// If the queue is full, drop the packet before the duplicate filter records it.
 	// Otherwise the filter would also drop the retransmissions.

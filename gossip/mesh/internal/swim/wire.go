@@ -49,6 +49,8 @@ type alive struct {
 	Vsn         []uint8
 }
 
+type ping struct{ Node string }
+
 type indirectPing struct {
 	SeqNo      uint32
 	Target     []byte
