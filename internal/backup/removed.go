@@ -111,7 +111,7 @@ func (r *removedRestore) run(ctx context.Context) error {
 	report := r.copy.report
 	if r.opts.LateWrites {
 		report.add(KeyspaceReport{Name: r.name(), Mode: r.part.Keyspace.Mode, State: StateOccupied})
-		return r.addLateWrites(ctx, &report.Keyspaces[0])
+		return r.addLateChanges(ctx, &report.Keyspaces[0])
 	}
 	if err := r.restoreCopy(ctx); err != nil {
 		return err
@@ -123,7 +123,7 @@ func (r *removedRestore) run(ctx context.Context) error {
 	finish := r.record(ctx)
 	defer finish()
 	if r.removed.Mode == client.ModeEventual {
-		return r.addLateWrites(ctx, k)
+		return r.addLateChanges(ctx, k)
 	}
 	err := r.addNXKeys(ctx, k)
 	report.Keys = k.Keys

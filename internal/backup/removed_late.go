@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -21,6 +23,26 @@ import (
 )
 
 // A *late write* is a write to an eventual keyspace that some replica had, but the copy lacks.
+
+// addLateChanges adds the late writes, and then the late changes of settings, unless the target has other settings by now.
+func (r *removedRestore) addLateChanges(ctx context.Context, report *KeyspaceReport) error {
+	late := r.kept.LateSettings
+	if err := r.addLateWrites(ctx, report); err != nil || late == nil || r.opts.DryRun {
+		return err
+	}
+	t, err := r.conn.Open(ctx, r.name())
+	switch {
+	case err != nil, t.Settings == *late:
+		return err
+	case t.Settings != r.removed.Settings:
+		text, _ := json.Marshal(late) // settings always marshal
+		r.conn.Notef("%s: it keeps its current settings, although a node that was cut off had changed them to %s", t.Name(), text)
+		return nil
+	}
+	description := describe.Description{Mode: string(client.ModeEventual), Settings: *late}
+	_, err = description.Apply(ctx, t, describe.ApplyOptions{Settings: describe.Replace, WriteKeys: func() error { return nil }})
+	return err
+}
 
 // addLateWrites merges the cells that all replicas have kept, and applies the difference from the *baseline*
 // to the keys that still have the baseline's value. The baseline is the merge of the states whose writes the

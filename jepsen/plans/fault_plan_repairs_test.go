@@ -315,7 +315,7 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 	for _, f := range features {
 		f.enterScope()
 	}
-	if r.anyDiskFaulty() { // such a node keeps no copy
+	if !slices.ContainsFunc(r.nodes, func(n *managedNode) bool { return n.server && !n.Full() }) { // no node would keep a copy
 		r.endLastingFault()
 		r.pass(time.Until(r.faultsEnd))
 	}
@@ -333,13 +333,18 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 		res = r.attempt(at, "keyspace", "restore", keyspace, "--wins", "missing")
 	}
 	r.require(res)
-	if m := restoreAdvice.FindStringSubmatch(res.stderr); m != nil {
+	const maxAdvice = 4 // a node that has just returned may still be saving its writes
+	for range maxAdvice {
+		m := restoreAdvice.FindStringSubmatch(res.stderr)
+		if m == nil {
+			break
+		}
 		if strings.Contains(m[1], "--late-writes") { // it names nodes that must be reachable first
 			r.endLastingFault()
-			r.pass(time.Until(r.faultsEnd))
+			r.pass(max(time.Until(r.faultsEnd), 5*time.Second))
 			r.checkDigests(operator.Diverged, featureTimeout, r.nodes, r.featureSpaces())
 		}
-		r.succeed(at, strings.Fields(m[1])...)
+		res = r.succeed(at, strings.Fields(m[1])...)
 	}
 	for _, f := range features {
 		f.enterScope()

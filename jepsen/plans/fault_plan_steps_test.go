@@ -63,6 +63,9 @@ func (r *faultRun) takeStep(s operator.Step) {
 	case slices.ContainsFunc(r.plan.Workloads, func(w string) bool { return excludes(operator.Pair{Workload: w, Step: s.Name()}) }):
 		r.skip(s, "a workload excludes it")
 		return
+	case s.Procedure == operator.WrongClock && len(r.nodes) == 1 && (r.feature("expiring-keys") != nil || r.feature("expiring-sets") != nil):
+		r.skip(s, "the manual allows a sole member to take a fast clock for downtime")
+		return
 	case subjects != nil && r.feature(cmp.Or(s.Kind, subjects[0])) == nil:
 		r.skip(s, "the plan lacks its workload")
 		return

@@ -89,6 +89,9 @@ type Inventory struct {
 	Stubs      []client.Mode `json:"stubs,omitempty"`
 	Deliberate []client.Mode `json:"deliberate,omitempty"`
 
+	// LateSettings is not nil if a node that was cut off has changed the settings.
+	LateSettings *client.KeyspaceSettings `json:"late_settings,omitempty"`
+
 	// Merged lists the states, as in [Name.State], whose writes earlier restores have given the target.
 	Merged []string `json:"merged,omitempty"`
 }

@@ -243,6 +243,8 @@ func (u *undoer) noteClient(name string) {
 // choose says whether the request selects s.
 func (u *undoer) choose(s *undolog.Step) revert.Choice {
 	switch {
+	case s.Unrecorded && u.request.Rollback && u.query.Predecessor != nil: // the state before the removal is known anyway
+		return revert.Selected
 	case !u.cancelsOut(s):
 		return u.match(s)
 	case u.request.Rollback: // it also lists the keys that the restore has omitted

@@ -141,9 +141,10 @@ func (s *Set) applySettings(now time.Time, r *Replica) {
 // deleteOrphanedSettings deletes the settings of a removed keyspace that survived
 // because they were written concurrently with the removal. To avoid duplicate work,
 // only one designated node in the cluster does this. If that node misses some settings,
-// they waste space but have no effect.
+// they waste space but have no effect. Those of a keyspace that can be restored stay for the restore.
 func (s *Set) deleteOrphanedSettings(id holdings.ID) {
-	if !s.cfg.System.Registry.Chosen() {
+	restorable := s.cfg.Registry.Removal(system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}) != nil
+	if restorable || !s.cfg.System.Registry.Chosen() {
 		return
 	}
 	if err := s.cfg.Registry.DeleteSettings(id); err != nil {

@@ -46,7 +46,16 @@ func ParseSettingKey(key string) (id holdings.ID, ok bool) {
 
 // Settings returns the settings of a keyspace. It skips and counts settings that are
 // malformed or come from a newer version.
-func (r *Registry) Settings(ctx context.Context, id holdings.ID) (s client.KeyspaceSettings, err error) {
+func (r *Registry) Settings(ctx context.Context, id holdings.ID) (client.KeyspaceSettings, error) {
+	return r.settingsOver(ctx, id, client.KeyspaceSettings{})
+}
+
+// LateSettings returns the settings of a removed eventual keyspace, with the changes that its removal had not seen.
+func (r *Registry) LateSettings(ctx context.Context, rm *client.RemovedKeyspace) (client.KeyspaceSettings, error) {
+	return r.settingsOver(ctx, holdings.ID{Name: rm.Name, Gen: rm.Generation}, rm.Settings)
+}
+
+func (r *Registry) settingsOver(ctx context.Context, id holdings.ID, s client.KeyspaceSettings) (client.KeyspaceSettings, error) {
 	prefix := settingKey(id, "")
 	for e, err := range r.ks.List(ctx, prefix, nil) {
 		if err != nil {
