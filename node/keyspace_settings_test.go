@@ -81,7 +81,7 @@ func TestSettingsEverywhere(t *testing.T) {
 		all := []*nodetest.Machine{nodes[0], nodes[1], third, out}
 		for _, n := range all {
 			nodetest.Await(t, "removed at "+n.Name(), func() bool { return !holds(t, n, "ks") })
-			nodetest.Await(t, "no settings are left at "+n.Name(), func() bool { return len(inRegistry(t, n, "ks/")) == 0 })
+			nodetest.Await(t, "no permanent settings are left at "+n.Name(), func() bool { return len(inRegistry(t, n, "ks/")) == 0 })
 		}
 		mustPut(t, open(t, nodes[1], "ks"), "new", "1", nil)
 		nodetest.AwaitConverged(t, "ks", all...)
@@ -107,6 +107,7 @@ func TestSettingsEverywhere(t *testing.T) {
 	})
 }
 
+// inRegistry returns the keys of the registry that have the prefix, and do not expire.
 func inRegistry(t *testing.T, n *nodetest.Machine, prefix string) (keys []string) {
 	t.Helper()
 	ks, err := n.Node.Lookup("_keyspaces")
@@ -117,7 +118,9 @@ func inRegistry(t *testing.T, n *nodetest.Machine, prefix string) (keys []string
 		if err != nil {
 			t.Fatal(err)
 		}
-		keys = append(keys, e.Key)
+		if e.Expires.IsZero() {
+			keys = append(keys, e.Key)
+		}
 	}
 	return keys
 }

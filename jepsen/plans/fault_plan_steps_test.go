@@ -157,7 +157,11 @@ func (r *faultRun) operatorAt(s operator.Step) *managedNode {
 // awaitRecovery ends all faults, and gives the cluster time to recover.
 func (r *faultRun) awaitRecovery() {
 	r.endLastingFault()
-	r.pass(time.Until(r.faultsEnd.Add(recoveryTime)))
+	end := r.faultsEnd.Add(recoveryTime)
+	if slices.ContainsFunc(r.plan.Steps, func(s operator.Step) bool { return s.Kind == "black-hole" }) {
+		end = end.Add(10 * time.Second) // a link must last that long after its last stall before it counts
+	}
+	r.pass(time.Until(end))
 }
 
 // attempt runs a command as an operator would. If it fails during a fault, the operator repeats it

@@ -141,13 +141,18 @@ func (s *Set) applySettings(now time.Time, r *Replica) {
 // deleteOrphanedSettings deletes the settings of a removed keyspace that survived
 // because they were written concurrently with the removal. To avoid duplicate work,
 // only one designated node in the cluster does this. If that node misses some settings,
-// they waste space but have no effect. Those of a keyspace that can be restored stay for the restore.
+// they waste space but have no effect. Those of a keyspace that can be restored expire with its history period instead.
 func (s *Set) deleteOrphanedSettings(id holdings.ID) {
-	restorable := s.cfg.Registry.Removal(system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}) != nil
-	if restorable || !s.cfg.System.Registry.Chosen() {
+	if !s.cfg.System.Registry.Chosen() {
 		return
 	}
-	if err := s.cfg.Registry.DeleteSettings(id); err != nil {
+	var err error
+	if rm := s.cfg.Registry.Removal(system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}); rm != nil {
+		err = s.cfg.Registry.ExpireSettings(id, rm.Until.Sub(s.cfg.Now()))
+	} else {
+		err = s.cfg.Registry.DeleteSettings(id)
+	}
+	if err != nil {
 		s.log.Debug("failed to delete the settings of a removed keyspace", "keyspace", id.Name, "err", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -123,6 +124,23 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 		}
 		if err != nil {
 			return fmt.Errorf("change setting %s of keyspace %s: %w", setting, id.Name, err)
+		}
+	}
+	return nil
+}
+
+// ExpireSettings is like DeleteSettings, but keeps the settings for ttl; see [Registry.LateSettings].
+func (r *Registry) ExpireSettings(id holdings.ID, ttl time.Duration) error {
+	ctx := context.Background()
+	if err := r.deleteMount(ctx, id); err != nil {
+		return fmt.Errorf("delete the Consul prefix of keyspace %s: %w", id.Name, err)
+	}
+	for e, err := range r.ks.List(ctx, settingKey(id, ""), nil) {
+		if err == nil && e.Expires.IsZero() {
+			_, err = r.ks.Put(ctx, e.Key, e.Value, &client.PutOptions{TTL: max(ttl, time.Second)})
+		}
+		if err != nil {
+			return fmt.Errorf("expire the settings of keyspace %s: %w", id.Name, err)
 		}
 	}
 	return nil
