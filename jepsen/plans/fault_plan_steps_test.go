@@ -59,12 +59,16 @@ func excludes(p operator.Pair) bool {
 // takeStep executes a step that is not permanent, and checks the features unless a fault lasts.
 func (r *faultRun) takeStep(s operator.Step) {
 	subjects := subjectsOf(s.Procedure)
+	expiring := r.feature("expiring-keys") != nil || r.feature("expiring-sets") != nil
 	switch {
 	case slices.ContainsFunc(r.plan.Workloads, func(w string) bool { return excludes(operator.Pair{Workload: w, Step: s.Name()}) }):
 		r.skip(s, "a workload excludes it")
 		return
-	case s.Procedure == operator.WrongClock && len(r.nodes) == 1 && (r.feature("expiring-keys") != nil || r.feature("expiring-sets") != nil):
+	case s.Procedure == operator.WrongClock && len(r.nodes) == 1 && expiring:
 		r.skip(s, "the manual allows a sole member to take a fast clock for downtime")
+		return
+	case s.Procedure == operator.WrongClock && s.Has(operator.Live) && expiring:
+		r.skip(s, "virtual time lacks the monotonic clock that protects keys from a jump")
 		return
 	case subjects != nil && r.feature(cmp.Or(s.Kind, subjects[0])) == nil:
 		r.skip(s, "the plan lacks its workload")
