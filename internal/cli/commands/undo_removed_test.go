@@ -128,9 +128,10 @@ func randomWrite(rng *rand.Rand, strong bool) string {
 
 // A repair has the same result as in a twin keyspace that was never removed.
 func TestRemovalAndRestoreCancelOut(t *testing.T) {
-	rng := tier.Rand(t)
-	for range 6 {
+	seed := tier.Seed(t)
+	for round := range uint64(6) {
 		inBothModes(t, func(t *testing.T, server, _ shell, strong bool) {
+			rng := rand.New(rand.NewPCG(seed, round)) // the subtests run in parallel
 			if strong {
 				server.bed.cluster.CreateStrong("twin", 1)
 			}
