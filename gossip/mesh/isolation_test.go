@@ -171,16 +171,46 @@ func TestForceLeaveOfMemberWithoutLinks(t *testing.T) {
 // The new process knows no member, but its answers to pings keep the old record alive.
 func TestMemberThatRestartsWithoutTCPFails(t *testing.T) {
 	t.Parallel()
+	for name, edit := range map[string]func(*Config){
+		"same cluster":     nil,
+		"tags are ignored": func(cfg *Config) { cfg.Cluster = "another" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				nodes := c.formSettled(3)
+				others, old := nodes[:2], nodes[2]
+				port := netip.MustParseAddrPort(old.Addr()).Port()
+				c.blockTCP(nameOf(2), "")
+				old.kill()
+				restarted := c.startAt(2, old.self.inc+1, port, edit, others[0].Addr())
+				time.Sleep(30 * time.Second)
+				for range 120 {
+					allSee(others, 0, StatusFailed, nameOf(2))
+					time.Sleep(time.Second)
+				}
+				if edit != nil {
+					restarted.kill()
+					c.startAt(2, old.self.inc+2, port, nil, others[0].Addr())
+				}
+				c.net.Heal()
+				allSee(others, waitTimeout, StatusAlive, nameOf(2))
+			})
+		})
+	}
+}
+
+func TestLastMemberIsNotIsolated(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t)
-		nodes := c.formSettled(3)
-		others, old := nodes[:2], nodes[2]
-		c.blockTCP(nameOf(2), "")
-		old.kill()
-		c.startAt(2, old.self.inc+1, netip.MustParseAddrPort(old.Addr()).Port(), nil, others[0].Addr())
-		time.Sleep(30 * time.Second)
-		allSee(others, time.Second, StatusFailed, nameOf(2))
-		c.net.Heal()
-		allSee(others, waitTimeout, StatusAlive, nameOf(2))
+		nodes := newCluster(t).formSettled(2)
+		nodes[1].kill()
+		allSee(nodes[:1], waitTimeout, StatusFailed, nameOf(1))
+		for range 60 {
+			time.Sleep(time.Second)
+			if nodes[0].local().Isolated {
+				t.Fatal("the survivor of a pair reports that it is isolated")
+			}
+		}
 	})
 }

@@ -174,7 +174,7 @@ func (r *roster) tick(now time.Time, budget int) []action {
 	}
 	r.alive, r.failed, r.monitor.Members = alive, failed, alive+1
 	// A node that starts without TCP learns of no live member, but its answers to pings keep it alive for the others.
-	unjoined := alive == 0 && r.links == 0 && r.lists.lastContact.IsZero() && r.monitor.Pinged(now)
+	unjoined := r.links == 0 && r.monitor.PingedAlone(now)
 	r.monitor.NoteLinks(now, unjoined || lacksAllLinks(now, active, r.wants))
 	r.pullLimiter.SetLimitAt(now, rate.Limit(min(maxPulls, maxPulledMembers/float64(1+alive))/joinBackoff.Seconds()))
 	if a, ok := r.tickSearch(now); ok {

@@ -79,13 +79,17 @@ func (m *Monitor) NoteLinks(now time.Time, linkless bool) {
 
 // NotePings records how many pings the node has received so far.
 func (m *Monitor) NotePings(now time.Time, count uint64) {
-	if count != m.pings {
-		m.pings, m.pingedUntil = count, now.Add(maxPingPause)
+	switch {
+	case m.Members > 1:
+		m.pingedUntil = time.Time{}
+	case count != m.pings:
+		m.pingedUntil = now.Add(maxPingPause)
 	}
+	m.pings = count
 }
 
-// Pinged reports whether other members still ping the node, and so count it as alive.
-func (m *Monitor) Pinged(now time.Time) bool { return now.Before(m.pingedUntil) }
+// PingedAlone reports whether members ping the node, and so count it as alive, although it knows no live member.
+func (m *Monitor) PingedAlone(now time.Time) bool { return m.Members <= 1 && now.Before(m.pingedUntil) }
 
 func (m *Monitor) large() bool { return m.Members > overlay.MaxComplete }
 

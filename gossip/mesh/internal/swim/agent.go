@@ -126,6 +126,9 @@ type Agent struct {
 	Count Counters
 	// Pings counts the UDP pings that have named this node.
 	Pings atomic.Uint64
+	// IgnorePings makes the Agent drop those pings, so that the members declare this node failed. They
+	// may not accept its tags: its clock may be behind that of its last process, or its cluster ID may be new.
+	IgnorePings atomic.Bool
 
 	cfg       Config
 	host      Host

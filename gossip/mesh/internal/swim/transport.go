@@ -18,6 +18,9 @@ func (a *Agent) HandlePacket(b []byte, from net.Addr, at time.Time) {
 	var p ping
 	if first := firstMessage(b); first[0] == pingType && decode(first, &p) && p.Node == a.cfg.Name {
 		a.Pings.Add(1)
+		if a.IgnorePings.Load() {
+			return
+		}
 	}
 	a.vouchToPeer(b, from)
 	// If the queue is full, drop the packet before the duplicate filter records it.
