@@ -219,6 +219,9 @@ type Config struct {
 	// deletes and replication continue. Zero means no limit. Also set the Go runtime's
 	// memory limit (GOMEMLIMIT), so that garbage is collected in time.
 	MaxMemory int64
+	// LimitReads rejects a Consul, etcd or Redis read whose result exceeds a tenth of MaxMemory.
+	// By default, the node serves such a read and logs a warning, although it may then exceed MaxMemory.
+	LimitReads bool
 	// Agent gives operators access to the settings and the log of the process that runs
 	// the node, through the API. Default: none.
 	Agent Agent

@@ -294,6 +294,7 @@ func (n *Node) buildAPIServers() (err error) {
 	common := api.Options{
 		Logger:          n.log,
 		MaxMemory:       n.capacity.Memory.Limit,
+		LimitReads:      n.cfg.LimitReads,
 		Security:        n.security.Vault(),
 		Permissive:      n.cfg.Insecure,
 		RotateAuthority: n.security.RotateCA,

@@ -118,6 +118,8 @@ type Options struct {
 	// MaxMemory returns the memory limit of the process in bytes, or 0 if it has none. Replies
 	// that clients have not read yet may use a quarter of it, or else 1 GiB.
 	MaxMemory func() int64
+	// LimitReads rejects the Consul, etcd and Redis reads that could exceed MaxMemory.
+	LimitReads bool
 }
 
 func (o Options) withDefaults() Options {
@@ -199,7 +201,7 @@ func New(node client.Caller, o Options) *Server {
 	o.Registry = metrics.export(o.Registry)
 	return &Server{service: &service{
 		limiter:  newConnLimiter(o, metrics),
-		unread:   &unread.Budget{MaxMemory: o.MaxMemory, Evicted: func() { metrics.rejected(rejectSlow) }},
+		unread:   newReplyBudget(o, metrics),
 		files:    fileShortage{log: o.Logger},
 		node:     node,
 		opts:     o,

@@ -26,6 +26,10 @@ type Budget struct {
 	MaxMemory func() int64
 	// Evicted is called for each reply that is given up.
 	Evicted func()
+	// LimitReads makes [Budget.CheckRead] reject a read that could exceed the memory limit.
+	LimitReads bool
+	// LargeRead is called instead if LimitReads is false, perhaps often, with the size that the read has exceeded.
+	LargeRead func(limit int64)
 
 	encodings encodings
 	scans     chan struct{} // has an element for each scan in progress

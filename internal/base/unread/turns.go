@@ -71,6 +71,9 @@ type Scan struct {
 // Add counts size more bytes as collected.
 func (s *Scan) Add(size int) { s.size += size }
 
+// Size returns the number of bytes that the scan has collected.
+func (s *Scan) Size() int { return s.size }
+
 // NeedsTurn reports whether the scan is large and has no turn yet.
 func (s *Scan) NeedsTurn() bool { return s.size >= MinEncodingSize && s.turns == nil }
 

@@ -61,6 +61,7 @@ type Settings struct {
 	ReadyAlone          bool
 	Insecure            bool
 	MaxMemory           string
+	LimitReads          bool
 	LogLevel, LogFormat string
 	SparseMetrics       bool
 	QuietHolds          bool
@@ -127,6 +128,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.ReadyAlone, "ready-alone", false, "report ready if no other node is reached within 5 s of the start, although the data may be stale; for starting a stopped cluster one node at a time")
 	f.BoolVar(&s.Insecure, "insecure", false, "allow non-loopback addresses on a node that is not secured")
 	f.StringVar(&s.MaxMemory, "max-memory", "", "memory limit, such as 2GiB, or 'none'; near the limit, writes that add data are rejected (default: the limit of the container or service, if any)")
+	f.BoolVar(&s.LimitReads, "limit-reads", false, "reject a Consul, etcd or Redis read whose result exceeds a tenth of --max-memory, instead of risking that limit")
 	f.StringVar(&s.LogLevel, "log-level", d.LogLevel, "lowest level to log: debug, info, warn or error")
 	f.StringVar(&s.LogFormat, "log-format", d.LogFormat, "log format: text or json")
 	f.BoolVar(&s.SparseMetrics, "sparse-metrics", false, "omit from /metrics the label combinations that have never occurred")
@@ -232,7 +234,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Init: s.Init, Authority: s.Authority, CertNames: s.CertNames, CertAddr: s.CertAddr, AllowCertAddr: s.AllowCertAddr, Insecure: s.Insecure,
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Disposable: s.Disposable, Logger: log,
-		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone, QuietHolds: s.QuietHolds,
+		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone, QuietHolds: s.QuietHolds, LimitReads: s.LimitReads,
 		BootstrapExpect: s.BootstrapExpect, FailureTimeout: s.FailureTimeout,
 		AdminSocket: cmp.Or(s.AdminSocket, "on"), SocketGroup: s.SocketGroup,
 	}

@@ -150,3 +150,29 @@ func TestPrettyEntriesAreIndentedLikeOtherReplies(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", got, &want)
 	}
 }
+
+func TestLimitReads(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := startAgents(t, c, nodetest.Shape{Servers: 1, Agents: 1, Configure: func(cfg *node.Config) { cfg.LimitReads = !cfg.Server }})
+		lenient, strict := all[0], all[1]
+		lenient.mustMove("app/")
+		for i := range 20 {
+			for _, prefix := range []string{"app/", "dir/"} {
+				lenient.expect(fmt.Sprintf("PUT kv/%s%d %s", prefix, i, strings.Repeat("x", 60_000)), "200 true")
+			}
+		}
+		nodetest.Settle(time.Second)
+		for _, a := range all {
+			a.Node.SetMaxMemory(10 << 20)
+		}
+		for _, prefix := range []string{"app/", "dir/"} {
+			strict.expect("GET kv/"+prefix+"?recurse", "413 ...exceeds 1 MiB, and limit-reads is set...")
+			strict.expect("GET kv/"+prefix+"1?recurse", "200 ...")
+			strict.expect("GET kv/"+prefix+"?keys", "200 ...")
+			lenient.expect("GET kv/"+prefix+"?recurse", "200 ...")
+		}
+		if n := unreadtest.TurnsInUse(strict.Node.API().UnreadReplies()); n != 0 {
+			t.Errorf("%d rejected reads have kept their turn", n)
+		}
+	})
+}

@@ -218,10 +218,13 @@ func (r mountReader) Call(ctx context.Context, c *client.Call) (client.Reply, er
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 	defer cancel()
 	reply, err := r.Server.Call(ctx, c)
+	if err != nil {
+		return reply, err
+	}
 	for i := range reply.Entries {
 		scan.Add(len(reply.Entries[i].Key) + len(reply.Entries[i].Value))
 	}
-	return reply, err
+	return reply, r.UnreadReplies().CheckRead(scan.Size())
 }
 
 // forwards reports whether the node reads an eventual keyspace from other nodes.

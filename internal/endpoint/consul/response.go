@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -108,7 +109,7 @@ func errorReply(err error) reply {
 		status, message = http.StatusForbidden, "Permission "+message // the message starts with "denied"
 	case errors.Is(err, client.ErrNotFound):
 		status = http.StatusNotFound
-	case errors.Is(err, client.ErrTooLarge):
+	case errors.Is(err, client.ErrTooLarge), errors.Is(err, unread.ErrLargeRead):
 		status = http.StatusRequestEntityTooLarge
 	case errors.Is(err, client.ErrBadRequest):
 		status = http.StatusBadRequest

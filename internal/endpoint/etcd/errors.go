@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
 )
 
@@ -49,6 +50,8 @@ func grpcError(err error) error {
 		return status.Error(codes.Canceled, err.Error())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, client.ErrTimeout):
 		return status.Error(codes.DeadlineExceeded, err.Error())
+	case errors.Is(err, unread.ErrLargeRead):
+		return status.Error(codes.ResourceExhausted, err.Error())
 	case errors.Is(err, client.ErrBadRequest):
 		return status.Error(codes.InvalidArgument, err.Error())
 	case errors.Is(err, client.ErrNeedsStrong):

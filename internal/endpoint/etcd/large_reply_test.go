@@ -8,6 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/meshkv/meshkv/internal/base/unread"
 	"github.com/meshkv/meshkv/internal/base/unread/unreadtest"
@@ -86,6 +88,25 @@ func TestLargeReadKeepsItsTurnUntilEncoded(t *testing.T) {
 		nodetest.Settle(time.Second)
 		if got := unreadtest.TurnsInUse(budget); got != 0 {
 			t.Errorf("canceled range: %d turns are in use after encoding, want none", got)
+		}
+	})
+}
+
+func TestLimitReads(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		cfg := strongNode()
+		cfg.LimitReads = true
+		n, conn := watchNode(t, cluster, cfg)
+		conn.put(t, strings.Repeat("x", 600_000), "a1")
+		conn.put(t, strings.Repeat("x", 600_000), "a2")
+		n.SetMaxMemory(10 << 20)
+		kv, all := pb.NewKVClient(conn.ClientConn), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}
+		if _, err := kv.Range(t.Context(), all); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "limit-reads") {
+			t.Errorf("the whole range: got %v", err)
+		}
+		all.Limit = 1
+		if out, err := kv.Range(t.Context(), all); err != nil || len(out.Kvs) != 1 || !out.More {
+			t.Errorf("one page: got %v", err)
 		}
 	})
 }

@@ -138,6 +138,7 @@ func (st *store) read(ctx context.Context, scan *unread.Scan, get *client.TxnGet
 		if get.Revision != 0 || !errors.Is(err, client.ErrCompacted) && !errors.Is(err, client.ErrFutureRevision) {
 			break
 		}
+		scan.End() // the pages are dropped
 	}
 	return read, revision, err
 }

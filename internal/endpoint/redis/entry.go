@@ -170,10 +170,16 @@ func (l *collection) append(name string, value []byte) {
 // awaitTurn waits until c may read more items for l. It returns at once if l is nil. The wait needs no
 // deadline: turns are granted in order, and each call during a turn has one.
 func (l *collection) awaitTurn(c *conn) error {
-	if l == nil || !l.scan.NeedsTurn() || c.held != 0 { // waiting within EXEC would block the writers of its keys
+	if l == nil || l.bytes < unread.MinEncodingSize {
 		return nil
 	}
 	budget := c.server.api.UnreadReplies()
+	if err := budget.CheckRead(l.bytes); err != nil {
+		return errorf("%v", err)
+	}
+	if !l.scan.NeedsTurn() || c.held != 0 { // waiting within EXEC would block the writers of its keys
+		return nil
+	}
 	if budget.MaxMemory() <= 0 || budget.Exempt(&l.scan) { // commands such as MGET keep a turn for one round trip per key
 		return nil
 	}

@@ -12,19 +12,21 @@ import (
 type CallFunc func(context.Context, *client.StrongCall) (client.StrongReply, error)
 
 // Throttle wraps call for a read that keeps all its pages in memory. It adds each page to scan, and
-// waits for [unread.Budget.AwaitTurn] before the next. The caller must end the scan.
+// waits for [unread.Budget.AwaitTurn] before the next. It also applies [unread.Budget.CheckRead].
+// The caller must end the scan.
 func Throttle(budget *unread.Budget, scan *unread.Scan, call CallFunc) CallFunc {
 	return func(ctx context.Context, c *client.StrongCall) (reply client.StrongReply, err error) {
 		if err = budget.AwaitTurn(ctx, scan); err != nil {
 			return reply, err
 		}
-		if reply, err = call(ctx, c); err == nil {
-			entries := reply.Txn.Results[0].Entries
-			for i := range entries {
-				scan.Add(len(entries[i].Key) + len(entries[i].Value))
-			}
+		if reply, err = call(ctx, c); err != nil {
+			return reply, err
 		}
-		return reply, err
+		entries := reply.Txn.Results[0].Entries
+		for i := range entries {
+			scan.Add(len(entries[i].Key) + len(entries[i].Value))
+		}
+		return reply, budget.CheckRead(scan.Size())
 	}
 }
 
