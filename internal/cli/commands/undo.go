@@ -167,6 +167,10 @@ func (a *app) notePlan(p transfer.Plan) {
 		fmt.Fprintf(a.stderr, "meshkv: the history lacks the changes %s\n", display.Gap(gap))
 	}
 	a.noteUnreachable(p.Unreachable)
+	if p.CorrectsCounters && len(p.Unreachable) > 0 {
+		fmt.Fprintln(a.stderr, "meshkv: warning: if those nodes are running, revert these counters on one side only, or wait until they are reachable; "+
+			"if both sides revert different adds of one node, only the larger correction counts")
+	}
 }
 
 // noteRestores warns that a plan reverts a restore or an import.

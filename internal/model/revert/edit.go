@@ -179,6 +179,9 @@ func (e *Edit) growth() (growth int) {
 	return growth
 }
 
+// Corrects reports whether e writes a correction of a counter.
+func (e *Edit) Corrects() bool { return len(e.corrections) > 0 }
+
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.
 func (e *Edit) OnlyRewrites() bool { return len(e.corrections) == 0 && !e.setExpiry }
 

@@ -114,6 +114,8 @@ type Result struct {
 	// are written. RestoredMs is the Unix time of the newest one.
 	Restores   int
 	RestoredMs int64
+	// CorrectsCounters is true if the plan reverts adds to a counter, which only one side of a partition may do.
+	CorrectsCounters bool
 	// Client is the name under which the history records the writes.
 	Client string
 	// OtherClients names a few clients whose changes Request.Client excludes.
