@@ -63,7 +63,6 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Logger:   n.log,
 	}
 	n.system = system.Open(n.env, stored, n.started)
-	n.registry = system.NewRegistry(n.system.Registry, &n.drops)
 	n.directory = peers.NewDirectory(peers.DirectoryConfig{
 		Name:     cfg.Name,
 		Seeds:    n.seeds,
@@ -74,6 +73,7 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Mesh:     n.mesh,
 		Self:     n.directoryRecord,
 	})
+	n.registry = system.NewRegistry(n.system.Registry, &n.drops, n.directory.ClusterLevel)
 	n.env.Members, n.env.Level = n.directory.Acknowledgers, n.directory.KeyspaceLevel
 	n.forward = forward.New(forward.Config{
 		Name:     n.cfg.Name,

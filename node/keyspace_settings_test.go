@@ -81,7 +81,15 @@ func TestSettingsEverywhere(t *testing.T) {
 		all := []*nodetest.Machine{nodes[0], nodes[1], third, out}
 		for _, n := range all {
 			nodetest.Await(t, "removed at "+n.Name(), func() bool { return !holds(t, n, "ks") })
-			nodetest.Await(t, "no permanent settings are left at "+n.Name(), func() bool { return len(inRegistry(t, n, "ks/")) == 0 })
+		}
+		if _, err := nodes[0].Node.EraseKeyspace(t.Context(), "ks"); err != nil { // until then, a restore needs the late setting
+			t.Fatal(err)
+		}
+		nodetest.Settle(3 * time.Minute)
+		for _, n := range all {
+			if left := inRegistry(t, n, "ks/"); len(left) > 0 {
+				t.Errorf("%s still has the settings %q", n.Name(), left)
+			}
 		}
 		mustPut(t, open(t, nodes[1], "ks"), "new", "1", nil)
 		nodetest.AwaitConverged(t, "ks", all...)
@@ -107,7 +115,7 @@ func TestSettingsEverywhere(t *testing.T) {
 	})
 }
 
-// inRegistry returns the keys of the registry that have the prefix, and do not expire.
+// inRegistry returns the keys of the registry that have the prefix.
 func inRegistry(t *testing.T, n *nodetest.Machine, prefix string) (keys []string) {
 	t.Helper()
 	ks, err := n.Node.Lookup("_keyspaces")
@@ -118,9 +126,7 @@ func inRegistry(t *testing.T, n *nodetest.Machine, prefix string) (keys []string
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e.Expires.IsZero() {
-			keys = append(keys, e.Key)
-		}
+		keys = append(keys, e.Key)
 	}
 	return keys
 }

@@ -24,24 +24,47 @@ import (
 
 // A *late write* is a write to an eventual keyspace that some replica had, but the copy lacks.
 
-// addLateChanges adds the late writes, and then the late changes of settings, unless the target has other settings by now.
+// addLateChanges adds the late writes, and then the late changes of settings.
 func (r *removedRestore) addLateChanges(ctx context.Context, report *KeyspaceReport) error {
 	late := r.kept.LateSettings
-	if err := r.addLateWrites(ctx, report); err != nil || late == nil || r.opts.DryRun {
+	if err := r.addLateWrites(ctx, report); err != nil || late == nil {
 		return err
 	}
-	t, err := r.conn.Open(ctx, r.name())
-	switch {
-	case err != nil, t.Settings == *late:
+	if err := r.addLateSettings(ctx, *late); err != nil || r.opts.DryRun {
 		return err
-	case t.Settings != r.removed.Settings:
-		text, _ := json.Marshal(late) // settings always marshal
-		r.conn.Notef("%s: it keeps its current settings, although a node that was cut off had changed them to %s", t.Name(), text)
+	}
+	return r.recordMerged(ctx, original.SettingsState(*late))
+}
+
+// addLateSettings applies late, unless the target has settings of its own.
+func (r *removedRestore) addLateSettings(ctx context.Context, late client.KeyspaceSettings) error {
+	t, err := r.conn.Open(ctx, r.name())
+	if err != nil || t.Settings == late && !r.opts.DryRun {
+		return err
+	}
+	text, _ := json.Marshal(late) // settings always marshal
+	r.conn.Notef("%s: a node that was cut off had changed the settings to %s", t.Name(), text)
+	if r.opts.DryRun {
 		return nil
 	}
-	description := describe.Description{Mode: string(client.ModeEventual), Settings: *late}
+	keepsOwn := r.isDeliberate(client.ModeEventual) && r.opts.Wins != WinsBackup && (r.opts.Wins != "" || r.opts.LateWrites)
+	if keepsOwn || t.Settings != r.removed.Settings {
+		r.conn.Notef("%s: it keeps its current settings instead", t.Name())
+		return nil
+	}
+	description := describe.Description{Mode: string(client.ModeEventual), Settings: late}
 	_, err = description.Apply(ctx, t, describe.ApplyOptions{Settings: describe.Replace, WriteKeys: func() error { return nil }})
 	return err
+}
+
+// recordMerged keeps a later restore from repeating the changes of the given states.
+func (r *removedRestore) recordMerged(ctx context.Context, states ...string) error {
+	for _, state := range states {
+		if _, err := r.conn.Call(ctx, &client.Call{Op: client.OpRecordCopy, Keyspace: r.removed.Name, Key: r.targetPath() + "/" + state}); err != nil {
+			return fmt.Errorf("record which writes are restored: %w; run %s", err, r.command(" --late-writes"))
+		}
+	}
+	return nil
 }
 
 // addLateWrites merges the cells that all replicas have kept, and applies the difference from the *baseline*
@@ -91,12 +114,7 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	if err != nil || r.opts.DryRun {
 		return err
 	}
-	for _, state := range states {
-		if _, err := r.conn.Call(ctx, &client.Call{Op: client.OpRecordCopy, Keyspace: r.removed.Name, Key: r.targetPath() + "/" + state}); err != nil {
-			return fmt.Errorf("record which writes are restored: %w; run %s", err, r.command(" --late-writes"))
-		}
-	}
-	return nil
+	return r.recordMerged(ctx, states...)
 }
 
 func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], report *KeyspaceReport) error {

@@ -82,7 +82,7 @@ var formats = []format{
 			"internal/backup/original.NXKeys*", "internal/backup/original.wholePrefix*", "internal/backup/original.latePrefix*"}},
 	{name: "removal-notes", number: "internal/model/reservation.format", binary: []string{"internal/model/reservation.Kind", "internal/model/reservation.entryBytes*",
 		"node/internal/system.seenPrefix*", "node/internal/system.deliberatePrefix*", "node/internal/system.reservedPrefix*", "node/internal/system.restoredPrefix*",
-		"node/internal/system.stubsPrefix*", "node/internal/system.mergedPrefix*", "node/internal/system.releasedPrefix*",
+		"node/internal/system.stubsPrefix*", "node/internal/system.mergedPrefix*", "node/internal/system.releasedPrefix*", "node/internal/system.resetPrefix*",
 		"internal/model/reservation.blocksFormat*", "internal/model/reservation.blockBytes*"}},
 	{name: "once-per", binary: []string{"internal/cli/cronlock.KeySuffix*", "internal/cli/cronlock.recordLayout*", "internal/cli/cronlock.Tolerance*"}},
 	{name: "security-records", files: `security/records`, binary: []string{"trust.Statement"}},

@@ -6,6 +6,7 @@
 package original
 
 import (
+	"encoding/json"
 	"fmt"
 	"regexp"
 	"strings"
@@ -59,6 +60,21 @@ func (n Name) State() string {
 // IsState reports whether a file of cells can have the given [Name.State].
 func IsState(state string) bool { return Name(wholePrefix + state).Valid() }
 
+// settingsPrefix starts a result of SettingsState.
+const settingsPrefix = "settings-"
+
+// SettingsState returns the state under which a restore records that it has handled late settings.
+func SettingsState(s client.KeyspaceSettings) string {
+	text, _ := json.Marshal(s) // settings always marshal
+	return fmt.Sprintf("%s%016x", settingsPrefix, xxhash.Sum64(text))
+}
+
+// IsSettingsState reports whether state can be a result of [SettingsState].
+func IsSettingsState(state string) bool {
+	hash, ok := strings.CutPrefix(state, settingsPrefix)
+	return ok && IsState(hash)
+}
+
 // Writes returns the writes that a version vector lists.
 func Writes(clock *crdt.Clock) (all crdt.Dots) {
 	for _, inc := range clock.Incs() {
@@ -89,7 +105,8 @@ type Inventory struct {
 	Stubs      []client.Mode `json:"stubs,omitempty"`
 	Deliberate []client.Mode `json:"deliberate,omitempty"`
 
-	// LateSettings is not nil if a node that was cut off has changed the settings.
+	// LateSettings is not nil if a node that was cut off has changed the settings, and no earlier restore has
+	// given the target that change.
 	LateSettings *client.KeyspaceSettings `json:"late_settings,omitempty"`
 
 	// Merged lists the states, as in [Name.State], whose writes earlier restores have given the target.

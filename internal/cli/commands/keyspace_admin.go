@@ -32,15 +32,15 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 		Example: "  meshkv keyspace rm scratch\n  meshkv keyspace rm scratch --erase --yes",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := a.warnOfUnknownLocks(cmd.Context(), args[0]); err != nil {
+				return err
+			}
 			if a.interactive && !yes {
 				if err := a.confirmRemoval(cmd.Context(), args[0], erase); err != nil {
 					return err
 				}
 			}
 			if erase {
-				if err := keypath.CheckKeyspace(args[0]); err != nil {
-					return err
-				}
 				return a.runErasure(cmd.Context(), &client.Call{Op: client.OpEraseKeyspace, Keyspace: args[0]}, defaultEraseWait)
 			}
 			began := time.Now()
@@ -95,12 +95,23 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 	return []*cobra.Command{a.clientFlags(remove), a.clientFlags(join), a.clientFlags(leave), a.clientFlags(allow)}
 }
 
-// confirmRemoval describes what removing a keyspace destroys, and asks the user to
-// confirm it.
-func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error {
+// warnOfUnknownLocks checks the name of a keyspace that is about to be removed. It warns if the locks of that
+// keyspace cannot be reserved.
+func (a *app) warnOfUnknownLocks(ctx context.Context, name string) error {
 	if err := keypath.CheckKeyspace(name); err != nil {
 		return err
 	}
+	return a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
+		if warning := notes.UnknownLocks(ctx, c, name); warning != "" {
+			fmt.Fprintln(a.stderr, "meshkv: warning:", warning)
+		}
+		return nil
+	})
+}
+
+// confirmRemoval describes what removing a keyspace destroys, and asks the user to
+// confirm it.
+func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error {
 	contents := "all its keys"
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
 		if absent := notes.Lookup(ctx, c, name).Absent(); absent != "" && !erase { // --erase also applies to a removed keyspace

@@ -353,3 +353,67 @@ func TestKeyspaceRestoreKeepsDeleteOfRestartedNode(t *testing.T) {
 		s.values("kept=old new=late")
 	})
 }
+
+// changeSettingsWhileCutOff runs test after a removal that has missed a reset of one setting, and a change of another.
+func changeSettingsWhileCutOff(t *testing.T, test func(s shell, has func(client.KeyspaceSettings))) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, edge := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/a 1", "keyspace set ks --max-keys 5 --rate 100")
+		nodetest.Settle(10 * time.Second)
+		bed.cutOff("a2", "a1")
+		edge.do("keyspace set ks --max-keys none --max-value 50")
+		s.do("keyspace rm ks")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(5 * time.Minute)
+		test(s, func(want client.KeyspaceSettings) {
+			t.Helper()
+			if got, err := s.m.Node.Settings(t.Context(), "ks"); err != nil || got != want {
+				t.Errorf("got the settings %+v, %v; want %+v", got, err, want)
+			}
+		})
+	})
+}
+
+func TestKeyspaceRestoreAppliesLateSettingsOnce(t *testing.T) {
+	changeSettingsWhileCutOff(t, func(s shell, has func(client.KeyspaceSettings)) {
+		s.expect("keyspace restore ks --dry-run", codeOK, "cut off had changed the settings")
+		s.expect("keyspace restore ks", codeOK, "cut off had changed the settings")
+		has(client.KeyspaceSettings{Rate: 100, MaxValue: 50})
+		s.do("keyspace set ks --max-keys 5 --max-value none", "keyspace restore ks --late-writes")
+		has(client.KeyspaceSettings{Rate: 100, MaxKeys: 5})
+	})
+}
+
+func TestLateSettingsSpareRecreatedKeyspace(t *testing.T) {
+	changeSettingsWhileCutOff(t, func(s shell, has func(client.KeyspaceSettings)) {
+		s.do("keyspace create ks", "keyspace set ks --max-keys 5 --rate 100")
+		s.expect("keyspace restore ks --wins missing", codeOK, "keeps its current settings")
+		has(client.KeyspaceSettings{Rate: 100, MaxKeys: 5})
+	})
+}
+
+func TestKeyspaceRemoveWarnsOfLocksThatItCannotReserve(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Servers: 3})
+		shell{bed, all[0]}.do("keyspace create ks --mode strong --voters 1", "keyspace create other --mode strong")
+		info, err := all[0].Client(nil).StrongInfo(t.Context(), "ks")
+		if err != nil {
+			t.Fatal(err)
+		}
+		var s shell
+		for _, m := range all {
+			if m.Name() == info.Voters[0].Server {
+				m.Stop()
+			} else {
+				s = shell{bed, m}
+			}
+		}
+		nodetest.Settle(20 * time.Second)
+		const warning = "its locks may not be reserved"
+		s.expect("keyspace rm ks", codeOK, warning)
+		if out := s.expect("keyspace rm other", codeOK, "removed").stderr; strings.Contains(out, warning) {
+			t.Errorf("with a leader: got %s", out)
+		}
+	})
+}

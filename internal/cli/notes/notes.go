@@ -16,7 +16,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/spelling"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
@@ -95,6 +97,20 @@ func (k Keyspace) Removed() string {
 		return ""
 	}
 	return fmt.Sprintf("keyspace %s had %s", k.Name, display.Keys(k.Keys))
+}
+
+// UnknownLocks is the warning before the removal of a strong keyspace that has no reachable leader.
+func UnknownLocks(ctx context.Context, c remote.Node, name string) string {
+	if Lookup(ctx, c, name).Mode != client.StrongMode {
+		return ""
+	}
+	ctx, cancel := limit(ctx)
+	defer cancel()
+	info, err := reply.Document[client.StrongInfo](c.Call(ctx, &client.Call{Op: client.OpStrongInfo, Keyspace: name}))
+	if err == nil && info.Leader != "" || errors.Is(err, client.ErrDenied) {
+		return ""
+	}
+	return fmt.Sprintf("no leader of %s answers, so its locks may not be reserved, and a new keyspace with its name may grant them again; stop their holders first", name)
 }
 
 // Left is the note for deleting the target node's replica of k.

@@ -100,16 +100,17 @@ func (k *Keeper) Inspect(ctx context.Context, c *client.Call, fromPeer bool) (al
 		return all, nil
 	}
 	k.addSuccessors(&all, g)
+	merged := k.cfg.Registry.Merged(g, k.currentEventual(cmp.Or(target, g.Name)))
 	if rm := k.cfg.Registry.Removal(g); rm != nil && eventual {
 		late, err := k.cfg.Registry.LateSettings(ctx, rm)
 		if err != nil {
 			return all, err
 		}
-		if late != rm.Settings {
+		if late != rm.Settings && !slices.Contains(merged, original.SettingsState(late)) {
 			all.LateSettings = &late
 		}
 	}
-	all.Merged = k.cfg.Registry.Merged(g, k.currentEventual(cmp.Or(target, g.Name)))
+	all.Merged = slices.DeleteFunc(merged, original.IsSettingsState)
 	members, answered := k.members(), make(map[string]bool)
 	for i, r := range k.cfg.Forwarder.CallEach(ctx, members, c) {
 		var theirs original.Inventory

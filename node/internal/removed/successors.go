@@ -45,7 +45,8 @@ func (k *Keeper) MarkRestored(c *client.Call) error {
 		return k.cfg.History.MarkRestored(g)
 	}
 	target, state, _ := strings.Cut(rest, "/")
-	if !original.IsState(state) || system.CheckUserName(target) != nil {
+	isState := original.IsState(state) || original.IsSettingsState(state)
+	if !isState || system.CheckUserName(target) != nil {
 		return fmt.Errorf("%w: malformed record of late writes", client.ErrBadRequest)
 	}
 	rm := k.cfg.Registry.Removal(g)

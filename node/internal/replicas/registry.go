@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
@@ -21,7 +22,7 @@ func (s *Set) WatchRegistry(ctx context.Context) {
 		} else if system.IsClaimKey(ev.Entry.Key) {
 			s.cfg.Env.Doze.Notify(nil) // the next tick settles a whole batch of claims
 		} else if id, ok := system.ParseSettingKey(ev.Entry.Key); ok {
-			s.handleSettingEvent(id, ev.Type)
+			s.refreshSettings(id)
 		} else if ev.Type == client.EventPut {
 			s.applyEntry(ctx, ev.Entry.Key)
 		}
@@ -44,7 +45,7 @@ func (s *Set) applyEntry(ctx context.Context, name string) {
 		return
 	}
 	if l.Generation > 0 {
-		s.deleteOrphanedSettings(holdings.ID{Name: name, Gen: l.Generation - 1})
+		s.deleteOrphanedMount(ctx, holdings.ID{Name: name, Gen: l.Generation - 1})
 	}
 	s.mu.Lock()
 	s.apply(s.cfg.Now(), holdings.Entry{Name: name, Life: l}, nil)
@@ -102,6 +103,7 @@ func (s *Set) publishEntry(name string) error {
 // WatchRegistry has missed or postponed.
 func (s *Set) RepairRegistry(ctx context.Context) {
 	s.settleClaims(ctx, s.cfg.Directory.View())
+	s.sweepOrphans(ctx, time.Now())
 	for _, r := range s.All() {
 		s.claimOwnWrites(ctx, r)
 		name := r.ID.Name

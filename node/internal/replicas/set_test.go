@@ -49,7 +49,7 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	s.Set = New(Config{
 		Name: "n", Keyspaces: []string{holdings.Every}, DataDir: dataDir, Started: now,
 		Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
-		Registry:  system.NewRegistry(sys.Registry, counter),
+		Registry:  system.NewRegistry(sys.Registry, counter, mesh.LatestLevel),
 		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Seeds: seeds, Status: status, Links: links, Drops: counter}),
 		Topology:  peers.NewTopology("n", ""),
 		Seeds:     seeds,

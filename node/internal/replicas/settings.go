@@ -87,15 +87,6 @@ func (s *Set) currentID(name string) (id holdings.ID, exists bool) {
 
 func errNotFound(name string) error { return fmt.Errorf("keyspace %s: %w", name, client.ErrNotFound) }
 
-// handleSettingEvent reacts to a put or delete of one of the settings of a keyspace.
-func (s *Set) handleSettingEvent(id holdings.ID, event client.EventType) {
-	if known, _ := s.Life(id.Name); event == client.EventPut && id.Gen < known.Generation {
-		s.deleteOrphanedSettings(id)
-		return
-	}
-	s.refreshSettings(id)
-}
-
 // refreshSettings applies the settings in the keyspace registry to the replica with the
 // given ID, if the node has it.
 func (s *Set) refreshSettings(id holdings.ID) {
@@ -135,24 +126,5 @@ func (s *Set) applySettings(now time.Time, r *Replica) {
 	}
 	if settings.Frozen != old.Frozen {
 		s.log.Info("keyspace frozen or thawed: its 'frozen' setting, which blocks writes, has changed", "keyspace", r.ID.Name, "frozen", settings.Frozen)
-	}
-}
-
-// deleteOrphanedSettings deletes the settings of a removed keyspace that survived
-// because they were written concurrently with the removal. To avoid duplicate work,
-// only one designated node in the cluster does this. If that node misses some settings,
-// they waste space but have no effect. Those of a keyspace that can be restored expire with its history period instead.
-func (s *Set) deleteOrphanedSettings(id holdings.ID) {
-	if !s.cfg.System.Registry.Chosen() {
-		return
-	}
-	var err error
-	if rm := s.cfg.Registry.Removal(system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}); rm != nil {
-		err = s.cfg.Registry.ExpireSettings(id, rm.Until.Sub(s.cfg.Now()))
-	} else {
-		err = s.cfg.Registry.DeleteSettings(id)
-	}
-	if err != nil {
-		s.log.Debug("failed to delete the settings of a removed keyspace", "keyspace", id.Name, "err", err)
 	}
 }

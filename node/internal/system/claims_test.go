@@ -23,7 +23,7 @@ func TestGrownGroupClaimEndsWithTheOriginal(t *testing.T) {
 			Name: "n", Inc: creator, Self: "n/1", Clock: keyspace.NewClock(0), Owners: keyspace.NewOwners(),
 			Doze: keyspace.NewTickScheduler(time.Second), Logger: slog.New(slog.DiscardHandler),
 		}
-		r := NewRegistry(Open(env, nil, time.Now()).Registry, new(report.Drops))
+		r := NewRegistry(Open(env, nil, time.Now()).Registry, new(report.Drops), nil)
 		original := Claim{ID: holdings.ID{Name: "ks"}, Writer: creator, Group: true}
 		if err := errors.Join(r.Claim(ctx, original, false), r.Write("ks", holdings.Life{}), r.Bind(ctx, original, founder)); err != nil {
 			t.Fatal(err)

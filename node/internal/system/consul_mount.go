@@ -38,13 +38,13 @@ func (r *Registry) prepareThaw(ctx context.Context, id holdings.ID) error {
 		return fmt.Errorf("%w: the keys are moving back to the strong keyspace %s; finish that with '%s', or cancel it with '--consul-prefix %s'",
 			client.ErrConflict, m.Strong, consulmount.MoveCommand(id.Name, m.Strong, "none"), m.Prefix)
 	case consulmount.Returned:
-		err = r.deleteMount(ctx, id)
+		err = r.DeleteMount(ctx, id)
 	}
 	return err
 }
 
-// deleteMount replaces the mount of a keyspace with a link, because both keyspaces keep the copied values.
-func (r *Registry) deleteMount(ctx context.Context, id holdings.ID) error {
+// DeleteMount replaces the mount of a keyspace with a link, because both keyspaces keep the copied values.
+func (r *Registry) DeleteMount(ctx context.Context, id holdings.ID) error {
 	var m consulmount.Mount
 	e, err := r.ks.Get(ctx, mountKey(id), nil)
 	if err == nil && json.Unmarshal(e.Value, &m) == nil { // a malformed mount names no keyspace

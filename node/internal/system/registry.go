@@ -16,15 +16,16 @@ import (
 type Registry struct {
 	ks    *keyspace.Keyspace
 	drops *report.Drops
+	level func() int
 
 	mu       sync.Mutex          // protects erasures
 	erasures map[string]*Erasure // the last result of Erasures, by registry key
 }
 
 // NewRegistry returns the keyspace registry that is stored in ks. Settings that this
-// version cannot parse are counted in drops.
-func NewRegistry(ks *keyspace.Keyspace, drops *report.Drops) *Registry {
-	return &Registry{ks: ks, drops: drops}
+// version cannot parse are counted in drops. level returns the protocol level that all members support.
+func NewRegistry(ks *keyspace.Keyspace, drops *report.Drops, level func() int) *Registry {
+	return &Registry{ks: ks, drops: drops, level: level}
 }
 
 // Read returns the registry entry of a keyspace in two forms, because an entry can have

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 )
@@ -20,6 +20,10 @@ import (
 // Each setting has its own key, ID/SETTING, so concurrent changes of different settings
 // are both kept. Resetting a setting deletes its key; a concurrent change of the same
 // setting survives that delete.
+
+// resetPrefix and the name of a setting make the key that records a reset. A removal deletes all settings
+// too, so only this record shows that it has missed a reset. It sorts before the settings, which override it.
+const resetPrefix = "-"
 
 // erasureSetting is not a setting of users. It gets a new random value whenever a keyspace's
 // history is turned off.
@@ -62,7 +66,10 @@ func (r *Registry) settingsOver(ctx context.Context, id holdings.ID, s client.Ke
 		if err != nil {
 			return s, err
 		}
-		if !decodeSetting(&s, strings.TrimPrefix(e.Key, prefix), string(e.Value)) {
+		name, isReset := strings.CutPrefix(strings.TrimPrefix(e.Key, prefix), resetPrefix)
+		if isReset {
+			resetSetting(&s, name)
+		} else if !decodeSetting(&s, name, string(e.Value)) {
 			r.drops.Add("setting_not_understood")
 		}
 	}
@@ -118,7 +125,7 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 	texts := encodeSettings(change)
 	for _, setting := range slices.Sorted(maps.Keys(texts)) {
 		if text := texts[setting]; text == "" {
-			_, err = r.ks.Delete(ctx, settingKey(id, setting), nil)
+			err = r.reset(ctx, id, setting)
 		} else {
 			_, err = r.ks.Put(ctx, settingKey(id, setting), []byte(text), nil)
 		}
@@ -129,28 +136,32 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 	return nil
 }
 
-// ExpireSettings is like DeleteSettings, but keeps the settings for ttl; see [Registry.LateSettings].
-func (r *Registry) ExpireSettings(id holdings.ID, ttl time.Duration) error {
-	ctx := context.Background()
-	if err := r.deleteMount(ctx, id); err != nil {
-		return fmt.Errorf("delete the Consul prefix of keyspace %s: %w", id.Name, err)
-	}
-	for e, err := range r.ks.List(ctx, settingKey(id, ""), nil) {
-		if err == nil && e.Expires.IsZero() {
-			_, err = r.ks.Put(ctx, e.Key, e.Value, &client.PutOptions{TTL: max(ttl, time.Second)})
-		}
-		if err != nil {
-			return fmt.Errorf("expire the settings of keyspace %s: %w", id.Name, err)
+func (r *Registry) reset(ctx context.Context, id holdings.ID, setting string) error {
+	key := settingKey(id, setting)
+	if _, err := r.ks.Get(ctx, key, nil); err == nil && r.level() >= protocol.ResetRecords {
+		if _, err := r.ks.Put(ctx, settingKey(id, resetPrefix+setting), nil, nil); err != nil {
+			return err
 		}
 	}
-	return nil
+	_, err := r.ks.Delete(ctx, key, nil)
+	return err
+}
+
+// Configured returns the keyspaces that have settings, including removed ones.
+func (r *Registry) Configured(ctx context.Context) (ids []holdings.ID) {
+	for e, err := range r.ks.List(ctx, "", &client.ListOptions{KeysOnly: true}) {
+		if id, ok := ParseSettingKey(e.Key); err == nil && ok {
+			ids = append(ids, id)
+		}
+	}
+	return slices.Compact(ids)
 }
 
 // DeleteSettings deletes all settings of a removed keyspace. It takes no context, because
 // the cleanup should finish even if the caller that removed the keyspace stops waiting.
 func (r *Registry) DeleteSettings(id holdings.ID) error {
 	ctx := context.Background()
-	if err := r.deleteMount(ctx, id); err != nil {
+	if err := r.DeleteMount(ctx, id); err != nil {
 		return fmt.Errorf("delete the settings of keyspace %s: %w", id.Name, err)
 	}
 	for e, err := range r.ks.List(ctx, settingKey(id, ""), &client.ListOptions{KeysOnly: true}) {
@@ -203,9 +214,7 @@ func encodeSettings(c *client.SettingsChange) map[string]string {
 // decodeSetting parses the registry value of the named setting into s. It reports false
 // if this version does not know the setting or cannot parse the value.
 func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
-	number := map[string]*int64{
-		"max_value": &s.MaxValue, "max_keys": &s.MaxKeys, "max_bytes": &s.MaxBytes, "rate": &s.Rate, "settle_after_ms": &s.SettleAfterMs,
-	}[name]
+	number := numberOf(s, name)
 	switch {
 	case name == "frozen":
 		s.Frozen = true
@@ -226,4 +235,27 @@ func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
 		return false
 	}
 	return true
+}
+
+// resetSetting gives the named setting its default. It ignores an unknown name.
+func resetSetting(s *client.KeyspaceSettings, name string) {
+	switch number := numberOf(s, name); {
+	case name == "frozen":
+		s.Frozen = false
+	case name == "schema":
+		s.Schema = ""
+	case name == "order":
+		s.Order = ""
+	case name == "history":
+		s.History = ""
+	case number != nil:
+		*number = 0
+	}
+}
+
+// numberOf returns the named numeric setting, or nil.
+func numberOf(s *client.KeyspaceSettings, name string) *int64 {
+	return map[string]*int64{
+		"max_value": &s.MaxValue, "max_keys": &s.MaxKeys, "max_bytes": &s.MaxBytes, "rate": &s.Rate, "settle_after_ms": &s.SettleAfterMs,
+	}[name]
 }

@@ -19,7 +19,7 @@ func TestWatchedIsBounded(t *testing.T) {
 			Name: "n", Inc: crdt.NewInc(time.Now().UnixMilli(), 1), Self: "n/1", Clock: keyspace.NewClock(0), Owners: keyspace.NewOwners(),
 			Doze: keyspace.NewTickScheduler(time.Second), Logger: slog.New(slog.DiscardHandler),
 		}
-		r := NewRegistry(Open(env, nil, time.Now()).Registry, new(report.Drops))
+		r := NewRegistry(Open(env, nil, time.Now()).Registry, new(report.Drops), nil)
 		id := func(i int) holdings.ID { return holdings.ID{Name: fmt.Sprint("ks", i)} }
 		for i := range MaxKeyspaces + 1 {
 			if err := r.MarkWatched(t.Context(), id(i)); err != nil {
