@@ -6,7 +6,6 @@ package history
 import (
 	"context"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -20,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/scratch"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -55,7 +55,7 @@ type Config struct {
 type Keeper struct {
 	cfg       Config
 	store     *undolog.Store // nil if the node keeps no history
-	tempDir   string         // removed when Run returns
+	tempDir   *scratch.Dir   // removed when Run returns
 	seniority int64
 
 	mu iomutex.Mutex // serializes the reviews of eventual keyspaces
@@ -79,11 +79,11 @@ func New(cfg Config) *Keeper {
 			return k
 		}
 		var err error
-		if k.tempDir, err = os.MkdirTemp("", "meshkv-history-"); err != nil {
+		if k.tempDir, err = scratch.New("history", cfg.Logger); err != nil {
 			cfg.Logger.Warn("cannot create a temporary directory, so this node keeps no history of keyspaces", "err", err)
 			return k
 		}
-		dir = k.tempDir
+		dir = k.tempDir.Path()
 	}
 	if cfg.DataDir != "" || cfg.Temporary {
 		k.seniority = loadSeniority(&cfg, dir)
@@ -130,8 +130,12 @@ func (k *Keeper) Run(ctx context.Context) {
 	wg.Go(func() { k.inherit(ctx) })
 	k.store.Run(ctx)
 	wg.Wait()
-	if k.store.Close(); k.tempDir != "" {
-		os.RemoveAll(k.tempDir)
+	k.store.Close()
+	if k.tempDir == nil {
+		return
+	}
+	if err := k.tempDir.Remove(); err != nil {
+		k.cfg.Logger.Warn("failed to remove a temporary directory", "err", err)
 	}
 }
 

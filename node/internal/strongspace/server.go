@@ -1,7 +1,6 @@
 package strongspace
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/scratch"
 	"github.com/meshkv/meshkv/node/strong"
 )
 
@@ -79,10 +79,12 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		return ErrNoServerSupport
 	}
 	m.dataDir, m.secured = c.DataDir, c.Secured
-	if c.DataDir == "" {
-		if m.tempDir, err = os.MkdirTemp("", "meshkv-strong-"); err != nil {
+	dir := c.DataDir
+	if dir == "" {
+		if m.tempDir, err = scratch.New("strong", m.cfg.Logger); err != nil {
 			return fmt.Errorf("%w: %w", report.ErrDataDir, err)
 		}
+		dir = m.tempDir.Path()
 	}
 	diskError := func(err error) error {
 		if errors.Is(err, host.ErrReplaced) {
@@ -107,7 +109,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 
 		Name:         m.cfg.Name,
 		Zone:         c.Zone,
-		Dir:          filepath.Join(cmp.Or(c.DataDir, m.tempDir), Dir),
+		Dir:          filepath.Join(dir, Dir),
 		SystemVoters: c.SystemVoters,
 		Listener:     c.Listener,
 		Dial:         m.cfg.Mesh.DialServer,
@@ -168,10 +170,10 @@ func (m *Manager) Close(ctx context.Context) {
 }
 
 func (m *Manager) removeTempDir() {
-	if m.tempDir == "" {
+	if m.tempDir == nil {
 		return
 	}
-	if err := os.RemoveAll(m.tempDir); err != nil {
+	if err := m.tempDir.Remove(); err != nil {
 		m.cfg.Logger.Warn("failed to remove a temporary directory", "err", err)
 	}
 }
