@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -348,4 +349,38 @@ func TestReplicaDistrustsEmptySeeds(t *testing.T) {
 		requireWaiting(t, "must list every replica", m)
 		requireWaiting(t, "has not created or found", m)
 	})
+}
+
+// A name or a function can list many addresses, so the reason must say which one is silent.
+func TestSilentSeedIsNamed(t *testing.T) {
+	t.Parallel()
+	for _, source := range []string{"DNS", "function"} {
+		t.Run(source, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				d := newDeployment(t, c)
+				all := []*nodetest.Machine{d.add("a"), d.add("b"), d.add("c")}
+				silent := d.add("never-started").Config.Bind
+				var log strings.Builder
+				logger := slog.New(slog.NewTextHandler(&log, nil))
+				for _, m := range all {
+					m.Config.Logger = logger
+					if source == "function" {
+						m.Config.Join = nil
+						m.Config.Seeds = func(context.Context) ([]string, error) { return []string{"app"}, nil }
+					}
+					m.Start()
+				}
+				nodetest.Settle(20 * time.Second)
+				want := silent + ", which has not answered"
+				requireWaiting(t, want, all...)
+				for _, m := range all {
+					m.Crash()
+				}
+				if got := strings.Count(log.String(), want); got != len(all) {
+					t.Errorf("the logs have %q %d times, want once for each replica", want, got)
+				}
+			})
+		})
+	}
 }

@@ -59,6 +59,9 @@ type SeedStatus struct {
 	// Partial is true if the seed was reached, but its host name also resolves to an address
 	// that was not.
 	Partial bool
+	// Silent is the first of the seed's addresses that was not reached. It is empty if there
+	// is none, or if the host name has not been resolved.
+	Silent string
 	// Self is true if every address of the seed leads to this node.
 	Self bool
 	// Problem is a human-readable reason why the seed was not reached. It is empty
@@ -82,7 +85,10 @@ func (m *Mesh) Seeds() []SeedStatus {
 		addrs := m.roster.addressesOf(s)
 		unreached := func(a string) bool { return !m.roster.addrReached(s, a) }
 		foreign := func(a string) bool { return a != m.roster.self.addr && s.answered[a] != m.roster.self.name }
-		st.Partial = st.Reached && slices.ContainsFunc(addrs, unreached)
+		if i := slices.IndexFunc(addrs, unreached); i >= 0 {
+			st.Silent = addrs[i]
+		}
+		st.Partial = st.Reached && st.Silent != ""
 		st.Self = len(addrs) > 0 && !slices.ContainsFunc(addrs, foreign)
 		if !st.Reached && s.err != nil {
 			st.Problem, st.Err = s.err.Error(), s.err

@@ -68,13 +68,13 @@ func (s *Seeds) None() bool {
 func (s *Seeds) Pending() bool { return !s.None() && len(s.Unanswered()) > 0 }
 
 // Unanswered returns the seeds that have an address at which no member has been found.
-func (s *Seeds) Unanswered() (addrs []string) {
+func (s *Seeds) Unanswered() (seeds []mesh.SeedStatus) {
 	for _, seed := range s.mesh.Seeds() {
 		if slices.Contains(s.addrs, seed.Addr) && (!seed.Reached || seed.Partial) {
-			addrs = append(addrs, seed.Addr)
+			seeds = append(seeds, seed)
 		}
 	}
-	return addrs
+	return seeds
 }
 
 func (s *Seeds) any(f func(mesh.SeedStatus) bool) bool {

@@ -122,11 +122,14 @@ func (s *Set) Newcomer() bool { return s.view.newcomer.Load() }
 func (s *Set) Seeking() bool { return s.view.seeking.Load() }
 
 // pendingSeeds returns the seeds behind which this node may yet find its cluster.
-func (s *Set) pendingSeeds() []string {
+func (s *Set) pendingSeeds() (addrs []string) {
 	if !s.Seeking() || s.Status(holdings.Members).Verified || !s.cfg.Seeds.Pending() {
 		return nil
 	}
-	return s.cfg.Seeds.Unanswered()
+	for _, seed := range s.cfg.Seeds.Unanswered() {
+		addrs = append(addrs, seed.Addr)
+	}
+	return addrs
 }
 
 // updateSeeking ends the search once the node is verified or all seeds have answered. A verified

@@ -66,17 +66,13 @@ func (g *bootstrapGate) reachable() bool {
 // know of an existing placement table, and an error until then.
 func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 	cfg := &g.m.cfg
-	for _, seed := range cfg.Seeds.Statuses() {
+	for _, seed := range cfg.Seeds.Unanswered() {
 		switch {
 		case seed.Reached, uptime >= seedTimeout && g.reachesMostSeeds():
 		case uptime < seedAttempt:
 			return host.ErrDiscovering
 		case seed.Problem != "": // an unreached seed without a Problem is this node's own address, and is skipped
-			return &problem.Error{Problem: problem.Problem{
-				Code:  problem.Bootstrap,
-				Cause: fmt.Sprintf("join address %s has not answered, and may belong to an existing cluster", seed.Addr),
-				Fix:   "start that node, or remove it from --join",
-			}}
+			return blockedBy(seed)
 		}
 	}
 	others := cfg.Directory.View().Others()
@@ -97,6 +93,22 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 		Cause: "this server has not completed the initial sync with any member, so it cannot rule out that a placement table exists and will not create a new one",
 		Fix:   "start another member",
 	}}
+}
+
+// blockedBy returns the error for a seed that blocks the bootstrap. A host name or
+// Config.Seeds can stand for many addresses, so the error names the one that is silent.
+func blockedBy(seed mesh.SeedStatus) error {
+	p := problem.Problem{Code: problem.Bootstrap, Fix: "start that node, or remove it from --join"}
+	switch {
+	case seed.Silent == "" && seed.Problem != "":
+		p.Cause = fmt.Sprintf("join address %s has not answered (%s)", seed.Addr, seed.Problem)
+	case seed.Silent == "" || seed.Silent == seed.Addr:
+		p.Cause = fmt.Sprintf("join address %s has not answered", seed.Addr)
+	default:
+		p.Cause = fmt.Sprintf("join address %s includes %s, which has not answered", seed.Addr, seed.Silent)
+	}
+	p.Cause += ", and may belong to an existing cluster"
+	return &problem.Error{Problem: p}
 }
 
 // reachesMostSeeds reports whether more than half of the join addresses answer,

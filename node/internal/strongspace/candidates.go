@@ -29,8 +29,7 @@ func (g *bootstrapGate) candidates() (servers []string, err error) {
 	cfg.Mesh.RefreshSeeds()
 	listed := cfg.Mesh.SeedAddrs() // read first, so that the checks below cover all of these addresses
 	if silent := cfg.Seeds.Unanswered(); len(silent) > 0 && !cfg.Seeds.None() {
-		return nil, blocked("start the node there, or remove the address",
-			"join address %s leads to a node that has not answered, and that may belong to an existing cluster", silent[0])
+		return nil, blockedBy(silent[0])
 	}
 	if err := g.check(); err != nil {
 		return nil, err
