@@ -48,7 +48,10 @@ func newPipe(n *Network, f flow) *pipe {
 }
 
 // delivers reports whether size bytes can pass through the pipe now.
-func (p *pipe) delivers(size int) bool { return !p.severed && p.flow.from.network.passes(p.flow, size) }
+func (p *pipe) delivers(size int) bool {
+	paused := p.flow.from.paused || p.flow.to.paused
+	return !p.severed && !paused && p.flow.from.network.passes(p.flow, size)
+}
 
 // retransmissionDelay decides whether a write of size bytes loses a segment, and
 // returns the resulting delay.

@@ -1,6 +1,6 @@
 // Package testnet is an in-memory network for tests. It carries streams (TCP)
 // and packets (UDP) between named hosts, and can partition them, delay them,
-// lose packets, limit the MTU and starve a host of CPU time.
+// lose packets, limit the MTU, and pause a host or starve it of CPU time.
 //
 // Every wait blocks durably, so the network works inside a [testing/synctest]
 // bubble, provided that it was created there. It also works in real time.

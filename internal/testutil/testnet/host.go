@@ -25,6 +25,7 @@ type Host struct {
 	conns      map[*conn]struct{}
 	lastPort   uint16
 	killed     bool
+	paused     bool
 	source     netip.Addr  // the address from which peers see the host dial
 	starvation *Starvation // nil if the process has all the CPU time that it needs
 }
@@ -59,6 +60,9 @@ func (h *Host) Masquerade(ip netip.Addr) { h.network.change(func() { h.source = 
 func (h *Host) Kill() {
 	h.network.change(func() {
 		h.killed = true
+		if h.paused {
+			h.discardHeldWrites()
+		}
 		for _, l := range h.listeners {
 			l.close()
 		}
@@ -74,10 +78,45 @@ func (h *Host) Kill() {
 // Revive lets the host open sockets again after Kill.
 func (h *Host) Revive() { h.network.change(func() { h.killed = false }) }
 
-// LookupNetIP resolves the name of a host, or parses an IP address.
-func (h *Host) LookupNetIP(_ context.Context, _, name string) ([]netip.Addr, error) {
+// Unplug removes the host from the network, like a machine that loses power. Its open
+// connections fall silent, and nothing answers at its address. Kill the host afterwards.
+func (h *Host) Unplug() {
+	n := h.network
+	n.change(func() {
+		if n.byIP[h.ip] == h {
+			delete(n.byIP, h.ip)
+		}
+		for p := range n.pipes {
+			if p.flow.from == h || p.flow.to == h {
+				p.severed = true
+			}
+		}
+	})
+}
+
+// Successor kills h permanently, and returns a new host with its address. The name may be
+// that of h. Unlike after Revive, code that still uses h cannot reach the network again.
+func (h *Host) Successor(name string) *Host {
+	h.Kill()
+	n := h.network
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.byIP[h.ip] == h {
+		delete(n.byIP, h.ip)
+	}
+	if n.hosts[name] == h {
+		delete(n.hosts, name)
+	}
+	return n.addHost(name, h.ip)
+}
+
+// LookupNetIP resolves the name of a host or of a [Service], or parses an IP address.
+func (h *Host) LookupNetIP(ctx context.Context, _, name string) ([]netip.Addr, error) {
 	h.network.mu.Lock()
 	defer h.network.mu.Unlock()
+	if s := h.network.services[name]; s != nil {
+		return s.lookup(ctx, h)
+	}
 	ip, err := h.lookup(name)
 	if err != nil {
 		return nil, err
@@ -85,7 +124,7 @@ func (h *Host) LookupNetIP(_ context.Context, _, name string) ([]netip.Addr, err
 	return []netip.Addr{ip}, nil
 }
 
-// lookup is LookupNetIP with network.mu held.
+// lookup resolves the name of a host, or parses an IP address. network.mu must be held.
 func (h *Host) lookup(name string) (netip.Addr, error) {
 	if other := h.network.hosts[name]; other != nil {
 		return other.ip, nil

@@ -54,7 +54,8 @@ func (h *Host) dial(ctx context.Context, addr string) (*conn, error) {
 		}
 		peer := n.byIP[remote.Addr()]
 		out, back := flow{h, peer, Requests}, flow{peer, h, Replies}
-		if peer == nil || !n.passes(out, 0) || !n.passes(back, 0) {
+		reachable := peer != nil && n.passes(out, 0) && n.passes(back, 0)
+		if !reachable || h.paused {
 			established = time.Time{}
 			n.awaitChange(ctx, nil)
 			continue
@@ -107,7 +108,7 @@ func (l *listener) Accept() (net.Conn, error) {
 	defer l.host.network.mu.Unlock()
 	for !l.closed {
 		var next time.Time
-		if len(l.pending) > 0 {
+		if len(l.pending) > 0 && !l.host.paused {
 			if next = l.host.nextRun(); expired(next) {
 				c := l.pending[0]
 				l.pending = l.pending[1:]

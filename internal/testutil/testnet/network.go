@@ -13,12 +13,13 @@ import (
 type Network struct {
 	// mu protects the fields below, and the mutable fields of all hosts and
 	// sockets. It is never held while waiting.
-	mu      sync.Mutex
-	hosts   map[string]*Host
-	byIP    map[netip.Addr]*Host
-	pipes   map[*pipe]struct{} // both directions of all open connections
-	rand    *rand.Rand
-	changed chan struct{} // closed and replaced when a fault changes
+	mu       sync.Mutex
+	hosts    map[string]*Host
+	byIP     map[netip.Addr]*Host
+	services map[string]*Service
+	pipes    map[*pipe]struct{} // both directions of all open connections
+	rand     *rand.Rand
+	changed  chan struct{} // closed and replaced when a fault changes
 
 	group      map[string]int // side of the partition by host name; 0 if not listed
 	blocked    rules[bool]
@@ -35,11 +36,12 @@ type Network struct {
 // loss.
 func New(seed uint64) *Network {
 	return &Network{
-		hosts:   make(map[string]*Host),
-		byIP:    make(map[netip.Addr]*Host),
-		pipes:   make(map[*pipe]struct{}),
-		rand:    rand.New(rand.NewPCG(seed, 0)),
-		changed: make(chan struct{}),
+		hosts:    make(map[string]*Host),
+		byIP:     make(map[netip.Addr]*Host),
+		services: make(map[string]*Service),
+		pipes:    make(map[*pipe]struct{}),
+		rand:     rand.New(rand.NewPCG(seed, 0)),
+		changed:  make(chan struct{}),
 	}
 }
 

@@ -56,7 +56,7 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 			return 0, nil, c.opError("read", net.ErrClosed)
 		case expired(c.deadline):
 			return 0, nil, c.opError("read", os.ErrDeadlineExceeded)
-		case len(c.queue) > 0:
+		case len(c.queue) > 0 && !c.host.paused:
 			p := c.queue[0]
 			if next = c.host.handles(p.arrives); expired(next) {
 				c.queue = slices.Delete(c.queue, 0, 1)
@@ -80,7 +80,7 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 		return 0, c.opError("write", err)
 	}
 	peer := n.byIP[to.Addr()]
-	if peer == nil {
+	if peer == nil || c.host.paused {
 		return len(b), nil
 	}
 	f, socket := flow{c.host, peer, Packets}, peer.sockets[to.Port()]

@@ -50,12 +50,7 @@ func (s *Starvation) End() {
 			return
 		}
 		h.starvation = nil
-		for _, l := range h.listeners {
-			l.changed.Broadcast()
-		}
-		for _, c := range h.sockets {
-			c.changed.Broadcast()
-		}
+		h.wakeSockets()
 	})
 }
 
@@ -66,12 +61,15 @@ func (s *Starvation) Hits() int {
 	return s.hits
 }
 
-// AwaitCPU blocks while the host's process is paused; see Starve. The mesh calls it after
+// AwaitCPU blocks while the host's process is paused; see Starve and Pause. The mesh calls it after
 // its control timer has fired, which makes that timer late.
 func (h *Host) AwaitCPU() {
 	n := h.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	for h.paused {
+		n.awaitChange(context.Background(), nil)
+	}
 	for next := h.nextRun(); !expired(next) && !h.killed; next = h.nextRun() {
 		n.awaitChange(context.Background(), time.After(time.Until(next)))
 	}
