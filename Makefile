@@ -210,6 +210,7 @@ campaign: mutants fuzz ## everything that takes longer or draws new seeds; sever
 	MESH_LONG=1 .ci/no-skips $(RUNTESTS) ./... $(ONCE) -p 1 -timeout 4h $(INTEGRATION)
 	MESH_LONG=1 .ci/no-skips $(RUNTESTS) ./jepsen/plans $(ONCE) -timeout 4h -tags failpoints,grpcnotrace -run TestFaultPlansReachFailpoints
 	MESH_LONG=1 go test -C jepsen/plans $(ONCE) -timeout 4h -run TestSearch -operator.search 30m
+	MESH_LONG=1 go test -C jepsen/plans $(ONCE) -timeout 4h -run TestPodSearch -operator.search 30m
 	MESH_LONG=1 .ci/no-skips $(MAKE) test-clients TESTFLAGS='-timeout 4h'
 	go -C bench run ./compare -base f258ae5 -rounds 1
 	.ci/no-skips go run ./jepsen/cmd/jepsen suite -budget 30m

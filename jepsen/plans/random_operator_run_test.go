@@ -50,6 +50,7 @@ type operatorRun struct {
 	workstation *clitest.System // runs the clients, and all commands except the agents and the doctor of fault plans
 	plan        operator.Plan   // after a violation, truncated to the steps that were reached
 	oracle      *operator.Oracle
+	counts      func() (writes, grants int) // of the oracle that judges the run
 	load        *clientLoad
 	onAddNode   func(*managedNode) // may be nil
 
@@ -80,7 +81,7 @@ type operatorRun struct {
 func newOperatorRun(t *testing.T, c *nodetest.Cluster, plan operator.Plan) *operatorRun {
 	bed := &clitest.Bed{Cluster: c}
 	oracle := new(operator.Oracle)
-	return &operatorRun{t: t, bed: bed, workstation: bed.NewSystem(), plan: plan, oracle: oracle, load: newClientLoad(oracle, tier.Rand(t)), destroyed: make(map[string]bool)}
+	return &operatorRun{t: t, bed: bed, workstation: bed.NewSystem(), plan: plan, oracle: oracle, counts: oracle.Counts, load: newClientLoad(oracle, tier.Rand(t)), destroyed: make(map[string]bool)}
 }
 
 // execute calls script, and records the violation that ends it, if any.

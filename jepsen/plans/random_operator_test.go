@@ -16,11 +16,12 @@ import (
 )
 
 var (
-	operatorSeeds  = flag.String("operator.seeds", "", "seed, or range FIRST-LAST of seeds, for TestRandomOperator or TestFaultPlans; the first seed for TestSearch")
+	operatorSeeds  = flag.String("operator.seeds", "", "seed, or range FIRST-LAST of seeds, for TestRandomOperator, TestFaultPlans or TestPodPlans; the first seed for a search")
 	operatorSteps  = flag.Int("operator.steps", 30, "steps for each seed of -operator.seeds")
-	operatorPlan   = flag.String("operator.plan", "", "plan that TestRandomOperator or TestFaultPlans runs instead of seeds, as printed by a failure")
+	operatorPlan   = flag.String("operator.plan", "", "plan that TestRandomOperator, TestFaultPlans or TestPodPlans runs instead of seeds, as printed by a failure")
 	operatorTrace  = flag.Bool("operator.trace", false, "with -v, print the operator's actions in passing runs too")
 	operatorShrink = flag.Int("operator.shrink", 60, "most runs to spend on shrinking a failing plan")
+	searchTime     = flag.Duration("operator.search", 0, "how long TestSearch or TestPodSearch runs")
 )
 
 func TestRandomOperator(t *testing.T) {
@@ -62,6 +63,18 @@ func parseSeeds(t *testing.T) (first, last uint64) {
 	return first, last
 }
 
+// firstSearchSeed returns the seed at which a search starts. It skips the test unless a search was requested.
+func firstSearchSeed(t *testing.T) uint64 {
+	if *searchTime == 0 {
+		t.Skip("needs -operator.search")
+	}
+	if *operatorSeeds == "" {
+		return tier.Seed(t)
+	}
+	first, _ := parseSeeds(t)
+	return first
+}
+
 func parsePlan(t *testing.T, text string) operator.Plan {
 	t.Helper()
 	plan, err := operator.Parse(text)
@@ -85,7 +98,7 @@ func reportRun(t *testing.T, run *operatorRun, runPlan func(*testing.T, operator
 		if *operatorTrace {
 			t.Log(run.timeline.String())
 		}
-		writes, grants := run.oracle.Counts()
+		writes, grants := run.counts()
 		t.Logf("%v of virtual time, %d writes, %d lock grants; skipped or refused: %v", run.elapsed.Round(time.Second), writes, grants, run.skipped)
 		return
 	}
@@ -120,6 +133,8 @@ func reportRun(t *testing.T, run *operatorRun, runPlan func(*testing.T, operator
 	test := "TestFaultPlans"
 	if strings.HasPrefix(t.Name(), "TestRandomOperator") {
 		test = "TestRandomOperator"
+	} else if run.plan.Expect > 0 {
+		test = "TestPodPlans"
 	}
 	t.Logf("shrunk to %d steps: %v\n%s\nhistory: %s\nrerun with: go test ./jepsen/plans -run '%s$' -operator.plan '%v'",
 		len(run.plan.Steps), run.violation, lastLines(run.timeline.String(), 40), history, test, run.plan)

@@ -13,13 +13,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/operator"
-	"github.com/meshkv/meshkv/internal/testutil/tier"
 )
 
-var (
-	searchTime   = flag.Duration("operator.search", 0, "how long TestSearch runs")
-	coverageFile = flag.String("operator.coverage", "", "file with the pairs that have run, which TestSearch reads and extends")
-)
+var coverageFile = flag.String("operator.coverage", "", "file with the pairs that have run, which TestSearch reads and extends")
 
 func newSearch() operator.Search {
 	return operator.Search{
@@ -33,13 +29,7 @@ func newSearch() operator.Search {
 
 // TestSearch runs new plans of the whole product, and prints which pairs of a workload and a step have run.
 func TestSearch(t *testing.T) {
-	if *searchTime == 0 {
-		t.Skip("needs -operator.search")
-	}
-	seed := tier.Seed(t)
-	if *operatorSeeds != "" {
-		seed, _ = parseSeeds(t)
-	}
+	seed := firstSearchSeed(t)
 	file, err := os.OpenFile(cmp.Or(*coverageFile, filepath.Join(t.TempDir(), "coverage")), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		t.Fatal(err)

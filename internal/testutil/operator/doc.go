@@ -11,4 +11,7 @@
 //
 // A [Search] derives fault plans from the pairs of a workload and a step that have not run yet.
 // A [Register] models one key of such a workload through writes, mistakes and repairs.
+//
+// [GeneratePods] derives plans of what an orchestrator does to identical replicas, and a
+// [PodOracle] judges them. Their driver is TestPodPlans.
 package operator

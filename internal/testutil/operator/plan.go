@@ -21,6 +21,10 @@ type Plan struct {
 	Secured bool // the cluster is created with --init
 	Steps   []Step
 
+	// Expect is set only in a pod plan, whose steps are pod events. It is the BootstrapExpect of
+	// the servers, which are identical replicas. See GeneratePods.
+	Expect int
+
 	// Only a fault plan has the remaining fields. See GenerateFaults.
 
 	Zones     int      // number of zones that the first nodes are spread over; 0 means 1
@@ -35,7 +39,7 @@ type Plan struct {
 type Step struct {
 	Procedure Procedure
 	Kind      string // the kind of a Fault, or the workload whose keys a procedure acts on
-	// Target selects a node, modulo the number of candidates, oldest first.
+	// Target selects a node, modulo the number of candidates, oldest first. A pod event defines its own meaning.
 	Target  int
 	Options []Option
 }
@@ -195,9 +199,11 @@ var procedures = []procedureSpec{
 func specOf(name Procedure) procedureSpec { return procedures[slices.Index(Procedures(), name)] }
 
 // Procedures returns all procedures.
-func Procedures() []Procedure {
+func Procedures() []Procedure { return namesOf(procedures) }
+
+func namesOf(specs []procedureSpec) []Procedure {
 	var all []Procedure
-	for _, spec := range procedures {
+	for _, spec := range specs {
 		all = append(all, spec.name)
 	}
 	return all
@@ -254,7 +260,11 @@ func Parse(text string) (Plan, error) {
 		if slices.ContainsFunc(p.settings(), func(s setting) bool { return s.parse(word) }) {
 			continue
 		}
-		s, err := parseStep(word)
+		specs := procedures
+		if p.Expect > 0 {
+			specs = podEvents
+		}
+		s, err := parseStep(word, specs)
 		if err != nil {
 			return Plan{}, fmt.Errorf("step %q: %w", word, err)
 		}
@@ -263,16 +273,16 @@ func Parse(text string) (Plan, error) {
 	return p, nil
 }
 
-func parseStep(word string) (Step, error) {
+func parseStep(word string, specs []procedureSpec) (Step, error) {
 	parts := strings.Split(word, "+")
 	name, target, hasTarget := strings.Cut(parts[0], ":")
 	name, kind, _ := strings.Cut(name, "/")
 	s := Step{Procedure: Procedure(name), Kind: kind}
-	i := slices.Index(Procedures(), s.Procedure)
+	i := slices.Index(namesOf(specs), s.Procedure)
 	if i < 0 {
-		return s, fmt.Errorf("unknown procedure; use one of %v", Procedures())
+		return s, fmt.Errorf("unknown procedure; use one of %v", namesOf(specs))
 	}
-	if procedures[i].hasKind != (kind != "") {
+	if specs[i].hasKind != (kind != "") {
 		return s, errors.New("a fault or repair needs a kind, as in fault/cut or undo/keys, and other steps have none")
 	}
 	if hasTarget {
@@ -283,8 +293,8 @@ func parseStep(word string) (Step, error) {
 		s.Target = int(n)
 	}
 	for _, o := range parts[1:] {
-		if !slices.Contains(procedures[i].options, Option(o)) {
-			return s, fmt.Errorf("unknown option %q; use any of %v", o, procedures[i].options)
+		if !slices.Contains(specs[i].options, Option(o)) {
+			return s, fmt.Errorf("unknown option %q; use any of %v", o, specs[i].options)
 		}
 		s.Options = append(s.Options, Option(o))
 	}
@@ -298,7 +308,7 @@ type setting struct {
 }
 
 func (p *Plan) settings() []setting {
-	return []setting{{"zones", &p.Zones}, {"nat", &p.NAT}, {"partial", &p.Partial}, {"workloads", &p.Workloads}, {"churn", &p.Churn}, {"soak", &p.Soak}}
+	return []setting{{"expect", &p.Expect}, {"zones", &p.Zones}, {"nat", &p.NAT}, {"partial", &p.Partial}, {"workloads", &p.Workloads}, {"churn", &p.Churn}, {"soak", &p.Soak}}
 }
 
 // String returns NAME=VALUE, NAME for a flag that is set, or "" for a zero value.

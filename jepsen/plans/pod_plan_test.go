@@ -1,0 +1,193 @@
+package plans
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/operator"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+)
+
+const (
+	// healTimeout is how long after the last event the replicas may take to be healthy.
+	healTimeout = time.Minute
+	// healthyTime is how long they must then stay healthy.
+	healthyTime = 5 * time.Second
+)
+
+// A podSweep is a plan with one wait, whose length in milliseconds varies.
+type podSweep struct {
+	plan        string
+	short, full []int
+}
+
+// podSweeps are the pod plans that the gate runs.
+var podSweeps = map[string]podSweep{
+	"a rollout": {"secured servers=3 agents=0 expect=3 scale:4 wait:%d scale:3+oldest", []int{3000}, []int{0, 500, 3000}},
+}
+
+func TestPodPlans(t *testing.T) {
+	t.Parallel()
+	check := func(name string, plan operator.Plan) {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			t.Log(plan)
+			checkPlan(t, plan, runPodPlan)
+		})
+	}
+	switch {
+	case *operatorPlan != "":
+		checkPlan(t, parsePlan(t, *operatorPlan), runPodPlan)
+	case *operatorSeeds != "":
+		first, last := parseSeeds(t)
+		for seed := first; seed <= last; seed++ {
+			check(fmt.Sprint("seed-", seed), operator.GeneratePods(seed))
+		}
+	default:
+		for name, sweep := range podSweeps {
+			for _, wait := range tier.Short(sweep.short, sweep.full) {
+				check(fmt.Sprintf("%s/%dms", name, wait), parsePlan(t, fmt.Sprintf(sweep.plan, wait)))
+			}
+		}
+	}
+}
+
+// TestPodSearch runs the pod plans of consecutive seeds.
+func TestPodSearch(t *testing.T) {
+	first := firstSearchSeed(t)
+	seed := first
+	for end := time.Now().Add(*searchTime); time.Now().Before(end); seed++ {
+		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) { checkPlan(t, operator.GeneratePods(seed), runPodPlan) })
+	}
+	fmt.Printf("ran the pod plans of seeds %d-%d\n", first, seed-1) // also without -v
+}
+
+// A podRun is one execution of a pod plan, in which the test is the orchestrator. Only the
+// test's goroutine uses it, except for the oracle and the logs.
+type podRun struct {
+	*operatorRun
+	history   *operator.PodOracle
+	net       *testnet.Network
+	seeds     *testnet.Service
+	authority string // path of the CA; empty unless the plan is secured
+
+	scale     int
+	pods      []*pod // oldest first
+	freeHosts []*testnet.Host
+	freeNames []string
+	replicas  []*replica // all that were started
+}
+
+// runPodPlan is like runPlan, for a pod plan.
+func runPodPlan(t *testing.T, plan operator.Plan) *operatorRun {
+	if plan.Expect == 0 {
+		t.Fatalf("plan %q: a pod plan needs expect=N before its steps", plan)
+	}
+	r := &podRun{history: new(operator.PodOracle), scale: plan.Servers}
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		r.operatorRun = newOperatorRun(t, c, plan)
+		r.counts, r.net, r.seeds = r.history.Counts, c.Net, c.Net.Service(seedsName)
+		if plan.Secured {
+			r.authority = writeAuthority(t)
+		}
+		defer r.destroy()
+		r.execute(r.script)
+	})
+	return r.operatorRun
+}
+
+func (r *podRun) script() {
+	r.settle()
+	for _, step := range r.plan.Steps {
+		r.reached++
+		r.notef("STEP %d: %v", r.reached, step)
+		r.apply(step)
+		r.checkSafety()
+	}
+	r.settle()
+}
+
+func (r *podRun) check(v *operator.Violation) {
+	if v != nil {
+		r.failf(v.Rule, "%s", v.Detail)
+	}
+}
+
+func (r *podRun) checkSafety() {
+	r.check(r.history.Violation())
+	for _, p := range r.pods {
+		if !p.crashed && !p.deleted() && !p.replica.running() {
+			r.failf(operator.NoRecovery, "%s has exited: %v", p.replica.id, p.replica.Wait())
+		}
+	}
+}
+
+// settle ends all faults, provides enough replicas, and checks that they heal and have lost nothing silently.
+func (r *podRun) settle() {
+	r.endFaults()
+	lastEvent := time.Now()
+	for healthySince := lastEvent; time.Since(healthySince) < healthyTime; {
+		nodetest.Settle(500 * time.Millisecond)
+		r.checkSafety()
+		v := r.checkHealth()
+		if v == nil {
+			continue
+		}
+		healthySince = time.Now()
+		if time.Since(lastEvent) >= healTimeout {
+			r.failf(v.Rule, "%v after the last event, %s", time.Since(lastEvent), v.Detail)
+		}
+	}
+	r.notef("healthy after %v", time.Since(lastEvent)-healthyTime)
+	for _, p := range r.pods {
+		start := time.Now()
+		stored, err := p.replica.readKeys(r.t.Context())
+		if err != nil {
+			r.failf(operator.Unavailable, "read at %s: %v", p.replica.id, err)
+		}
+		r.check(r.history.CheckStored(r.running(), start, stored))
+	}
+	r.history.Converged()
+}
+
+func (r *podRun) checkHealth() *operator.Violation {
+	r.collect()
+	for _, p := range r.pods {
+		if p.deleted() {
+			return operator.Violationf(operator.NoRecovery, "%s is still stopping", p.replica.id)
+		}
+		if reasons := p.replica.notReady(); len(reasons) > 0 {
+			return operator.Violationf(operator.NoRecovery, "%s is not ready: %q", p.replica.id, reasons)
+		}
+	}
+	return r.history.CheckLeader(r.running(), time.Now().Add(-2*writeInterval))
+}
+
+// running returns the IDs of the running replicas.
+func (r *podRun) running() (ids []string) {
+	for _, replica := range r.replicas {
+		if replica.running() {
+			ids = append(ids, replica.id)
+		}
+	}
+	return ids
+}
+
+// selected returns the pods that a step acts on.
+func (r *podRun) selected(step operator.Step) (pods []*pod) {
+	leaders := r.history.Leaders()
+	var ids []string
+	for i, p := range r.pods {
+		leads := slices.ContainsFunc(leaders, func(t operator.Term) bool { return t.Process == p.replica.id })
+		if step.Target>>i&1 == 1 || leads && step.Has(operator.Leader) {
+			pods = append(pods, p)
+			ids = append(ids, p.replica.id)
+		}
+	}
+	r.notef("%s %v", step.Procedure, ids)
+	return pods
+}
