@@ -172,7 +172,8 @@ type Config struct {
 	// TLS while the node has no certificate yet.
 	StartupWait time.Duration
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:
-	// DefaultShutdownTimeout, or 25 s for a node without a disk under [Run].
+	// DefaultShutdownTimeout, or 25 s under [Run] for a node without a disk and for a server
+	// with LeaveOnStop.
 	ShutdownTimeout time.Duration
 	// ReadyAlone makes the node ready if it reaches no other node within 5 s of its start,
 	// although its data may then be stale or missing. Use it to start a stopped cluster one
@@ -183,7 +184,8 @@ type Config struct {
 	QuietHolds bool
 	// LeaveOnStop makes Stop leave the cluster first. Use it for short-lived nodes, which
 	// would otherwise count as failed members for ReapAfter. If the node cannot leave in
-	// time, it logs the reason and stops anyway.
+	// time, it logs the reason and stops anyway. [Run] then returns [ErrHandover] if that leaves
+	// the remaining members without a quorum or without this node's writes.
 	LeaveOnStop bool
 	// Disposable marks a node that may vanish at any time, as in an autoscaling group. It implies
 	// LeaveOnStop, and adds "meshkv:disposable" to Roles. If the node fails, the cluster removes it
@@ -422,7 +424,8 @@ func (c Config) complete() (_ Config, errs []error) {
 	if c.ShutdownTimeout < 0 {
 		invalid("--shutdown-timeout must be positive, not %s", c.ShutdownTimeout)
 	}
-	if c.underRun && c.inMemory() {
+	leavingServer := c.Server && c.LeaveOnStop
+	if c.underRun && (c.inMemory() || leavingServer) {
 		c.ShutdownTimeout = cmp.Or(c.ShutdownTimeout, handoverShutdownTimeout)
 	}
 	c.ShutdownTimeout = cmp.Or(c.ShutdownTimeout, DefaultShutdownTimeout)

@@ -25,6 +25,7 @@ import (
 type deployment struct {
 	cluster   *nodetest.Cluster
 	authority string
+	disks     bool // run gives each replica a disk and LeaveOnStop
 
 	mu     sync.Mutex // protects listed
 	listed []netip.Addr

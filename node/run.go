@@ -14,13 +14,15 @@ import (
 // returns, so f can still write after ctx has ended, with [context.WithoutCancel]. Like
 // [Start], Run does not wait for the node to be ready; call [Node.WaitReady] in f.
 //
-// Run differs from Start and [Node.Stop] in two ways:
+// Run differs from Start and [Node.Stop] in three ways:
 //
 //   - The API is off unless [Config.HTTP] is set.
 //   - A node that keeps its data in memory leaves the cluster when it stops, as with
 //     [Config.LeaveOnStop]. A server first moves its Raft replicas to the other servers, and
 //     [Config.ShutdownTimeout] defaults to 25 s for that. If the node stops with data that
 //     no other node has taken over, the error matches [ErrHandover].
+//   - A server with a disk and [Config.LeaveOnStop] gets the same time. If a node with a disk
+//     fails to leave, the error matches [ErrHandover] only if that harms the remaining members.
 //
 // Run returns the errors of f and of the node. It is no error if f or the startup ended only
 // because ctx was canceled, or because the node has left the cluster.

@@ -133,9 +133,16 @@ func (n *Node) beginStop(deadline time.Time) {
 		defer cancel()
 		n.releaseWork(leaving)
 		if handsOver {
-			if err := n.handOver(budget); err != nil {
+			failure := n.handOver(budget)
+			err := failure.withoutDisk()
+			if !n.cfg.inMemory() {
+				err = failure.withDisk(n.directory.View(), n.strong, n.cfg.Name)
+			}
+			if err != nil {
 				n.log.Error("failed to leave the cluster; stopping anyway", "err", err)
 				n.end.handoverErr.Store(&err)
+			} else if cause := errors.Join(failure.replicas, failure.writes); cause != nil {
+				n.log.Warn("failed to leave the cluster; stopping anyway", "err", cause)
 			}
 		} else if err := n.leave(leaving); err != nil {
 			n.log.Warn("failed to leave the cluster; stopping anyway", "err", err)
