@@ -38,27 +38,29 @@ var errLeadershipLost = fmt.Errorf("%w: the leader's lease has ended", ErrSessio
 // If all servers lose their data, fencing tokens continue above the old ones only after a restore
 // or recovery, or if the servers bootstrap by count (node.Config.BootstrapExpect).
 //
+// Stopping the node or closing the client cancels the context of run too, and waits briefly for run
+// to return. If run takes longer, the lease is left to expire, so no other leader starts before that.
+//
 // RunAsLeader always waits for run to return, and then resigns. It campaigns again if the lease
 // had ended, or if run returned an error of this package that is caused by an outage, such as
 // ErrNoQuorum or ErrNotHeld. Otherwise it returns the result of run. It also returns when ctx is
 // done, with ctx.Err(), and after a permanent error such as ErrClosed, ErrDenied or ErrNoKeyspace.
 func RunAsLeader(ctx context.Context, s Strong, election string, o *LeaderOptions, run func(ctx context.Context, token FencingToken) error) error {
 	opts := copyOf(o)
-	lock := &LockOptions{TTL: opts.TTL, Delay: opts.Delay}
-	if lock.TTL == 0 {
-		lock.TTL = defaultSessionTTL // use a session of its own, so that resigning also cancels stray lock requests
+	if opts.TTL == 0 {
+		opts.TTL = defaultSessionTTL // use a session of its own, so that resigning also cancels stray lock requests
 	}
 	var delay time.Duration
 	for {
-		held, err := s.Campaign(ctx, election, opts.Value, lock)
-		if err == nil {
-			elected := time.Now()
-			if err = lead(ctx, held, run); time.Since(elected) > maxLockBackoff {
+		elected, err := campaign(ctx, s, election, opts, run)
+		switch {
+		case !elected.IsZero():
+			if time.Since(elected) > maxLockBackoff {
 				delay = 0
 			}
-		} else if ctx.Err() != nil {
+		case ctx.Err() != nil:
 			return ctx.Err()
-		} else if errors.Is(err, ErrFull) {
+		case errors.Is(err, ErrFull):
 			err = fmt.Errorf("%w: %w", ErrUnavailable, err) // the servers accept leases again once they have space
 		}
 		switch {
@@ -74,6 +76,19 @@ func RunAsLeader(ctx context.Context, s Strong, election string, o *LeaderOption
 			return ctx.Err()
 		}
 	}
+}
+
+// campaign waits to be elected, and then leads for one term. The result elected is zero if the
+// campaign has failed.
+func campaign(ctx context.Context, s Strong, election string, o *LeaderOptions, run func(context.Context, FencingToken) error) (elected time.Time, err error) {
+	idle := make(chan struct{})
+	defer close(idle)
+	held, err := s.Campaign(ctx, election, o.Value, &LockOptions{TTL: o.TTL, Delay: o.Delay, idle: idle})
+	if err != nil {
+		return time.Time{}, err
+	}
+	elected = time.Now()
+	return elected, lead(ctx, held, run)
 }
 
 // lead calls run for one term, and then resigns. It returns errLeadershipLost if the term ended

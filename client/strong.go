@@ -97,6 +97,9 @@ type LockOptions struct {
 	// Delay keeps the lock unavailable for this long after the holder's session
 	// expires. The default is 0; resources that check fencing tokens need no delay.
 	Delay time.Duration
+
+	// idle, if not nil, is closed when the work that the lock protects has ended. It requires TTL.
+	idle <-chan struct{}
 }
 
 // Held is an acquired lock or semaphore permit. It is safe for concurrent use.

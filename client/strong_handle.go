@@ -95,6 +95,9 @@ func (s *strongHandle) Close(ctx context.Context) error {
 	sessions := s.sessions
 	s.sessions = nil
 	s.mu.Unlock()
+	for x := range sessions {
+		x.lose()
+	}
 	wg := fanout.New(64) // limits concurrent revocations
 	errs := make(chan error, len(sessions))
 	for x := range sessions {

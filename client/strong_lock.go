@@ -66,7 +66,7 @@ func (s *strongHandle) lockSession(ctx context.Context, o *LockOptions) (x *sess
 		}
 		return x, false, nil
 	case o.TTL != 0:
-		x, err := s.newSession(ctx, o.TTL)
+		x, err := s.newSession(ctx, o.TTL, o.idle)
 		return x, true, err
 	}
 	x, err = s.sharedSession(ctx)

@@ -53,6 +53,7 @@ type session struct {
 	ttl      time.Duration
 	lifetime context.Context // canceled when the session is lost; the contexts of its locks and calls derive from it
 	cancel   context.CancelFunc
+	idle     <-chan struct{} // see LockOptions.idle
 
 	mu       sync.Mutex // protects the fields below
 	deadline instant
@@ -67,14 +68,14 @@ func (s *strongHandle) NewSession(ctx context.Context, o *SessionOptions) (Sessi
 	if o != nil && o.TTL != 0 {
 		ttl = o.TTL
 	}
-	x, err := s.newSession(ctx, ttl)
+	x, err := s.newSession(ctx, ttl, nil)
 	if err != nil {
 		return nil, err
 	}
 	return x, nil
 }
 
-func (s *strongHandle) newSession(ctx context.Context, ttl time.Duration) (*session, error) {
+func (s *strongHandle) newSession(ctx context.Context, ttl time.Duration, idle <-chan struct{}) (*session, error) {
 	if err := checkTTL(ttl); err != nil {
 		return nil, err
 	}
@@ -84,7 +85,7 @@ func (s *strongHandle) newSession(ctx context.Context, ttl time.Duration) (*sess
 		return nil, fmt.Errorf("create session: %w", err)
 	}
 	lifetime, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	x := &session{s: s, id: reply.Session, ttl: time.Duration(reply.TTL) * time.Millisecond, lifetime: lifetime, cancel: cancel}
+	x := &session{s: s, id: reply.Session, ttl: time.Duration(reply.TTL) * time.Millisecond, lifetime: lifetime, cancel: cancel, idle: idle}
 	if x.ttl <= 0 || x.ttl > ttl {
 		x.ttl = ttl
 	}
@@ -233,14 +234,32 @@ func (x *session) end(p *future, deadline instant) {
 }
 
 // revoke makes a single attempt to revoke the session. It is used when the handle is
-// closed.
+// closed. A session whose work is still running is left to expire instead.
 func (x *session) revoke(ctx context.Context) error {
-	x.lose()
+	if !x.awaitIdle(ctx) {
+		return nil
+	}
 	_, err := x.s.caller.StrongCall(ctx, x.s.Name(), &StrongCall{Kind: CallRevoke, Session: x.id})
 	if errors.Is(err, ErrSessionLost) {
 		return nil
 	}
 	return err
+}
+
+// awaitIdle reports whether the work under the session ends before ctx is done, and before the
+// session expires anyway.
+func (x *session) awaitIdle(ctx context.Context) bool {
+	if x.idle == nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, x.ttl)
+	defer cancel()
+	select {
+	case <-x.idle:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // sharedSession returns the handle's default session, creating a new one if there is
@@ -256,7 +275,7 @@ func (s *strongHandle) sharedSession(ctx context.Context) (*session, error) {
 	if x != nil && !x.checkLost() {
 		return x, nil
 	}
-	fresh, err := s.newSession(ctx, defaultSessionTTL)
+	fresh, err := s.newSession(ctx, defaultSessionTTL, nil)
 	if err == nil {
 		x = fresh
 	}
