@@ -4,7 +4,7 @@
 // an external database. A program either embeds a node (package [node]) or dials one (package
 // [client]). Both give it a [client.Cluster], so the rest of its code is the same.
 //
-//	cfg := node.Config{Authority: "/secret/authority.pem", Join: []string{"app-peers:7950"}, BootstrapExpect: 3}
+//	cfg := node.Config{Cluster: "app", Authority: "/secret/authority.pem", Join: []string{"app-peers:7950"}, BootstrapExpect: 3}
 //	err := node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
 //		routes, err := n.Keyspace(ctx, "routes")
 //		if err != nil {

@@ -58,7 +58,8 @@ type Config struct {
 	// DataDir, or else the host name.
 	Name string
 	// Cluster is the name of the cluster. Nodes with different cluster names reject
-	// each other. Default "meshkv".
+	// each other. Set it for an unsecured cluster, where nothing else keeps a stale seed from
+	// merging two applications. Default "meshkv".
 	Cluster string
 	// DataDir is the directory for the node's data and certificates. If it is empty,
 	// the node keeps everything in memory and loses it when it stops.
@@ -472,17 +473,20 @@ func (c Config) complete() (_ Config, errs []error) {
 // checkAddr validates a listen address. It rejects addresses other than loopback,
 // unless the node is secured or Insecure is set.
 func (c Config) checkAddr(what, addr string) error {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
+	if _, _, err := net.SplitHostPort(addr); err != nil {
 		return fmt.Errorf("%w: invalid %s address %q: use HOST:PORT", ErrConfig, what, addr)
 	}
-	if c.Insecure || c.secured || host == "localhost" {
-		return nil
-	}
-	if ip, err := netip.ParseAddr(host); err == nil && ip.IsLoopback() {
+	if c.Insecure || c.secured || isLoopback(addr) {
 		return nil
 	}
 	return fmt.Errorf("%w: %s address %q is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or set --insecure if the network is trusted", ErrConfig, what, addr)
+}
+
+// isLoopback reports whether only this machine can reach the address HOST:PORT.
+func isLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	ip, _ := netip.ParseAddr(host) // the zero value is not loopback
+	return host == "localhost" || ip.IsLoopback()
 }
 
 // defaultName returns the name to use if Config.Name is empty. It prefers the name

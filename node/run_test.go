@@ -153,6 +153,33 @@ func TestStartWarnsOfRiskyDefaults(t *testing.T) {
 	})
 }
 
+func TestUnnamedClusterOnTheNetworkWarns(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		cfg  node.Config
+		want bool
+	}{
+		"unnamed":  {node.Config{Insecure: true, Bind: "0.0.0.0:7950"}, true},
+		"named":    {node.Config{Insecure: true, Bind: "0.0.0.0:7950", Cluster: "meshkv"}, false},
+		"loopback": {node.Config{Insecure: true, Bind: "127.0.0.1:7950"}, false},
+		"secured":  {node.Config{Init: true, Bind: "0.0.0.0:7950"}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				var log strings.Builder
+				tc.cfg.Name, tc.cfg.Logger = "a", slog.New(slog.NewTextHandler(&log, nil))
+				m := c.NewMachine(tc.cfg)
+				m.Config.Bind, m.Config.Advertise = tc.cfg.Bind, m.Host.Addr(7950)
+				m.Start()
+				m.Stop()
+				if got := strings.Contains(log.String(), "default cluster name"); got != tc.want {
+					t.Errorf("warned: %v, want %v", got, tc.want)
+				}
+			})
+		})
+	}
+}
+
 func TestSeedsFunction(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {

@@ -50,7 +50,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 // start implements Start. Its errors name CLI flags, which Start then replaces with
 // Config fields.
 func start(ctx context.Context, cfg Config) (_ *Node, err error) {
-	named, apiByDefault := cfg.Name != "", cfg.HTTP == ""
+	named, apiByDefault, clusterByDefault := cfg.Name != "", cfg.HTTP == "", cfg.Cluster == ""
 	cfg, release, err := cfg.borrow()
 	if err != nil {
 		return nil, err
@@ -91,7 +91,7 @@ func start(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.unmarkLeft()
-	n.warnOfDefaults(apiByDefault)
+	n.warnOfDefaults(apiByDefault, clusterByDefault)
 	n.run(stop) // from here on, the shutdown sequence closes what n.open has opened
 	n.replicas.AwaitDropsInBackground(awaitDrops)
 	if err := n.register(ctx); err != nil {
@@ -132,10 +132,14 @@ func (c Config) borrow() (_ Config, release func(deadline time.Time), err error)
 }
 
 // warnOfDefaults logs the defaults that an application is unlikely to want.
-func (n *Node) warnOfDefaults(apiByDefault bool) {
+func (n *Node) warnOfDefaults(apiByDefault, clusterByDefault bool) {
 	cfg := &n.cfg
 	if apiByDefault && !n.Secured() {
 		n.log.Warn(`the API is open by default, so any local process can write keys, read this process's stacks and make the node leave; set Config.HTTP to "off", or to the address to keep it`, "api", n.APIAddr())
+	}
+	if clusterByDefault && cfg.Insecure && !isLoopback(cfg.Bind) {
+		n.log.Warn("this node accepts unsecured peers under the default cluster name, so one stale seed can merge it with another application's cluster; " +
+			`set Config.Cluster or --cluster to a name of your own on all nodes at once, or to "meshkv" to keep the default`)
 	}
 	hasPeers := len(cfg.Join) > 0 || cfg.Seeds != nil || len(cfg.BootstrapServers) > 1
 	leaves := cfg.LeaveOnStop || cfg.underRun

@@ -49,7 +49,7 @@ func (d Dir) configureMembership(s *State, config *node.Config) error {
 	}
 	switch {
 	case s.Insecure:
-		config.Insecure = true
+		config.Insecure, config.Cluster = true, "overlay-lab"
 	case config.Server:
 		config.Authority = d.authorityFile()
 	default:
