@@ -102,7 +102,8 @@ type Config struct {
 	Init bool
 	// Authority is the path of an existing CA file. The node uses it to sign its own
 	// certificate, and becomes a server. All nodes that start with the same file belong
-	// to the same cluster.
+	// to the same cluster. In a build without the Raft server, the node has a server's
+	// certificate and permissions, but holds no Raft replicas.
 	Authority string
 	// CertNames are additional host names for the certificate of a server in a secured cluster, such
 	// as the name of a load balancer. Default: the names that the certificate already has.

@@ -5,17 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/security"
+	"github.com/meshkv/meshkv/node/internal/strongspace"
 )
 
 // Errors that Start returns for a secured cluster. Match them with errors.Is.
@@ -132,9 +136,22 @@ func (c Config) planSecurity(ctx context.Context) (Config, *security.Plan, error
 	if c.secured {
 		c.Bind = cmp.Or(c.Bind, "0.0.0.0:"+peers.MeshPort)
 		c.Name = cmp.Or(c.Name, plan.StoredName())
-		c.Server = c.Server || plan.IsServer()
+		c.Server = c.Server || plan.IsServer() && !c.signsWithoutServing()
 	}
 	return c, plan, err
+}
+
+// signsWithoutServing reports whether the node uses Config.Authority only for its certificate, because
+// the build has no Raft server. A node that has Raft replicas on disk must not silently abandon them.
+func (c *Config) signsWithoutServing() bool {
+	if features.Server || c.Authority == "" {
+		return false
+	}
+	if c.inMemory() {
+		return true
+	}
+	_, err := os.Stat(filepath.Join(c.DataDir, strongspace.Dir))
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // openSecurity obtains the node's certificate. Before it creates a CA, it also looks for an

@@ -83,7 +83,7 @@ func (m *Manager) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.replicateRecords(ctx) })
 	wg.Go(func() { m.renewLoop(ctx) })
-	if m.opts.Server {
+	if m.opts.Server || m.vault.ID().Kind == trust.Server {
 		wg.Go(func() { m.evictRevoked(ctx) })
 	}
 	wg.Wait()

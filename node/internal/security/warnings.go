@@ -54,7 +54,9 @@ func (m *Manager) Warnings(clients *api.Server) []problem.Problem {
 			servers++
 		}
 	}
-	if view.Synced() && len(members) >= RecommendedServers && servers < RecommendedServers {
+	serverless := servers == 0 && own.Kind == trust.Server // the nodes share the CA file, and were built without the Raft server
+	tooFew := len(members) >= RecommendedServers && servers < RecommendedServers
+	if view.Synced() && tooFew && !serverless {
 		all = append(all, problem.Problem{
 			Code:  problem.FewServers,
 			Cause: fmt.Sprintf("the cluster has %d of the %d servers needed to survive the loss of one", servers, RecommendedServers),
