@@ -2,7 +2,8 @@
 //
 // It is the only package that knows these libraries, and it relies on more than their APIs: it
 // reads, rewrites and injects memberlist's private packets (wire.go), and it matches log lines
-// (logger.go). library_test.go checks each such assumption against the real libraries.
+// (logger.go). library_test.go checks each such assumption against the real libraries, and a
+// node warns if it was built with other versions (versions.go).
 //
 // An [Agent] owns no socket and takes no decision about liveness. Its [Host] carries the
 // traffic, and package liveness has the rules.
@@ -156,6 +157,7 @@ type Agent struct {
 
 // New returns an Agent that is not running yet. The caller must call SetTags before Start.
 func New(cfg Config, host Host) *Agent {
+	warnOfUntested(linkedModules(), cfg.Logger)
 	a := &Agent{
 		cfg: cfg, host: host,
 		packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn), joins: make(chan Address, joinQueue),
