@@ -133,6 +133,9 @@ func (r *faultRun) makeMistake(s operator.Step) (skipped string) {
 		r.verifyFeatures() // two concurrent mistakes can add up in a counter
 	}
 	subject, at := r.feature(s.Kind), r.operatorAt(s)
+	if at.misconfigured && s.Has(operator.Overwrite) { // its endpoints would write to other keyspaces
+		r.endLastingFault()
+	}
 	m := &mistake{exact: r.verifyUnlessFaulty()}
 	m.before, m.since = r.snapshot(), mark()
 	if s.Has(operator.Overwrite) || subject.record == pushRecord {

@@ -35,10 +35,22 @@ func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 	// incarnation has been closed. Normally the member closes that incarnation itself.
 	// It cannot if it has lost its disk, so the events also have a timeout.
 	deferred := make(map[string]deferredEvent)
-	apply := func(ev deferredEvent) {
-		delete(deferred, ev.member.Name)
-		if !m.observe(ev.member, !time.Now().Before(ev.due)) && ev.member.Status != mesh.StatusReaped {
-			deferred[ev.member.Name] = ev
+	apply := func(member *peers.Member) {
+		ev, repeated := deferred[member.Name]
+		delete(deferred, member.Name)
+		repeated = repeated && ev.member.Inc == member.Inc
+		if !repeated {
+			ev.due = time.Now().Add(staleEventTimeout)
+		}
+		later, stale := m.laterIncarnation(member, repeated)
+		switch {
+		case !stale || !time.Now().Before(ev.due):
+			m.observe(member)
+		case member.Status != mesh.StatusReaped:
+			deferred[member.Name] = deferredEvent{member, ev.due}
+			if repeated && member.Failed() { // unlike closing it, the next event can undo this
+				m.setState(m.cfg.Now(), later, keyspace.Owner{Name: member.Name, State: crdt.OwnerFailed})
+			}
 		}
 	}
 	var tick <-chan time.Time // nil while no event is deferred
@@ -47,7 +59,7 @@ func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 		view := m.deps.Directory.View()
 		for ev := range view.ChangesSince(seen) {
 			if member, changed := ev.Verdict(); changed {
-				apply(deferredEvent{member, time.Now().Add(staleEventTimeout)})
+				apply(member)
 			}
 			if ev.New != nil {
 				m.noteRenewal(ev.New)
@@ -68,7 +80,7 @@ func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 			tick = nil
 		}
 		for _, ev := range slices.Collect(maps.Values(deferred)) {
-			apply(ev)
+			apply(ev.member)
 		}
 	}
 }
@@ -83,28 +95,38 @@ func (m *Manager) MembersApplied() bool {
 	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Directory.View().Others(), hidden) && !m.observing.Load()
 }
 
-// observe applies a membership event. It returns false, and does nothing, if the event
-// seems stale because the same member is alive under a later incarnation (writer ID).
-// If force is set, it closes that later incarnation instead.
-func (m *Manager) observe(member *peers.Member, force bool) bool {
+// laterIncarnation reports whether the event of a member seems stale, because that member is alive under
+// a later incarnation (writer ID). An event that has been deferred before stays stale until that one is closed.
+func (m *Manager) laterIncarnation(member *peers.Member, deferred bool) (later crdt.Inc, stale bool) {
+	if member.Self || member.Inc == 0 || member.Alive() && m.cfg.Owners.Get(member.Inc).State == crdt.OwnerClosed {
+		return 0, false
+	}
+	for _, other := range m.cfg.Owners.Named(member.Name) {
+		state := m.cfg.Owners.Get(other).State
+		if other > member.Inc && (state == crdt.OwnerAlive || deferred && state == crdt.OwnerFailed) {
+			return other, true
+		}
+	}
+	return 0, false
+}
+
+// observe applies a membership event.
+func (m *Manager) observe(member *peers.Member) {
 	inc, name := member.Inc, member.Name
 	if member.Self {
-		return true // this node's own state does not depend on what other nodes report
+		return // this node's own state does not depend on what other nodes report
 	}
 	m.observing.Store(true)
 	defer m.observing.Store(false)
 	now := m.cfg.Now()
 	if inc == 0 {
 		m.observeUnidentified(now, member)
-		return true
+		return
 	}
 	if member.Alive() && m.cfg.Owners.Get(inc).State == crdt.OwnerClosed {
-		return true // SWIM has yet to report the next incarnation, which must not be closed
+		return // SWIM has yet to report the next incarnation, which must not be closed
 	}
 	for _, other := range m.cfg.Owners.Named(name) {
-		if !force && other > inc && m.cfg.Owners.Get(other).State == crdt.OwnerAlive {
-			return false // the event is stale: the member has since moved to a higher incarnation
-		}
 		if other != inc {
 			// A node has only one incarnation at a time, so mark its other incarnation
 			// as ended. Usually that is the older one. It can be the later-dated one if
@@ -126,7 +148,6 @@ func (m *Manager) observe(member *peers.Member, force bool) bool {
 	if isNew || !member.Alive() { // an announced renewal is complete, or its process has stopped
 		m.notifyReplicas(now, m.cfg.Owners.Withdraw(name)...)
 	}
-	return true
 }
 
 // observeUnidentified applies the event of a member without an incarnation. A member that runs only
