@@ -79,7 +79,7 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 		m.swim.NoteIsolation()
 		m.updateTags()
 	}
-	m.swim.IgnorePings.Store(m.local().Isolated && m.roster.monitor.PingedAlone(now))
+	m.swim.IgnorePings.Store(m.roster.ignoresPings(now))
 	m.updateRoutes(now)
 	m.startAddressTests(ctx, now, work)
 	m.updateWanted()

@@ -200,6 +200,34 @@ func TestMemberThatRestartsWithoutTCPFails(t *testing.T) {
 	}
 }
 
+// Gossip over UDP tells the new process of a member, but that member ignores its tags.
+func TestMemberThatRestartsWithoutTCPAndBehindFails(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(3 * time.Hour) // so that both incarnations are after the epoch of SWIM's numbers
+		ago := func(d time.Duration) uint64 { return uint64(crdt.NewInc(time.Now().Add(-d).UnixMilli(), 1)) }
+		c := newCluster(t)
+		others := c.formSettled(2)
+		old := c.startAt(2, ago(0), 7950, nil, others[0].Addr())
+		allSee(others, waitTimeout, StatusAlive, nameOf(2))
+		time.Sleep(time.Minute)
+		c.blockTCP(nameOf(2), "")
+		old.kill()
+		restarted := c.startAt(2, ago(2*time.Hour), 7950, nil, others[0].Addr())
+		if err := others[0].SetInc(ago(0)); err != nil {
+			t.Fatal(err)
+		}
+		allSee([]*node{restarted}, 5*time.Second, StatusAlive, nameOf(0))
+		time.Sleep(30 * time.Second)
+		for range 120 {
+			allSee(others, 0, StatusFailed, nameOf(2))
+			time.Sleep(time.Second)
+		}
+		c.net.Heal()
+		allSee(others, waitTimeout, StatusAlive, nameOf(2))
+	})
+}
+
 func TestLastMemberIsNotIsolated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
