@@ -30,6 +30,9 @@ func (r *removedRestore) addLateChanges(ctx context.Context, report *KeyspaceRep
 	if err := r.addLateWrites(ctx, report); err != nil || late == nil {
 		return err
 	}
+	if r.opts.LateWrites && r.kept.SettingsMerged { // a full restore may have applied the removal's settings again
+		return nil
+	}
 	if err := r.addLateSettings(ctx, *late); err != nil || r.opts.DryRun {
 		return err
 	}

@@ -105,9 +105,10 @@ type Inventory struct {
 	Stubs      []client.Mode `json:"stubs,omitempty"`
 	Deliberate []client.Mode `json:"deliberate,omitempty"`
 
-	// LateSettings is not nil if a node that was cut off has changed the settings, and no earlier restore has
-	// given the target that change.
-	LateSettings *client.KeyspaceSettings `json:"late_settings,omitempty"`
+	// LateSettings is not nil if a node that was cut off has changed the settings. SettingsMerged is true
+	// if an earlier restore into the target has handled that change.
+	LateSettings   *client.KeyspaceSettings `json:"late_settings,omitempty"`
+	SettingsMerged bool                     `json:"settings_merged,omitempty"`
 
 	// Merged lists the states, as in [Name.State], whose writes earlier restores have given the target.
 	Merged []string `json:"merged,omitempty"`

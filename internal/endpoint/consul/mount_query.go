@@ -138,6 +138,7 @@ func (q *keyQuery) readOthers() (keyResult, error) {
 	case q.stale:
 		return local, err
 	case err != nil, len(local.entries) > 0:
+		q.scan.End() // local is dropped
 		return q.read()
 	}
 	if q.server.keyspace.Contact().HasLeader {

@@ -106,8 +106,8 @@ func (k *Keeper) Inspect(ctx context.Context, c *client.Call, fromPeer bool) (al
 		if err != nil {
 			return all, err
 		}
-		if late != rm.Settings && !slices.Contains(merged, original.SettingsState(late)) {
-			all.LateSettings = &late
+		if late != rm.Settings {
+			all.LateSettings, all.SettingsMerged = &late, slices.Contains(merged, original.SettingsState(late))
 		}
 	}
 	all.Merged = slices.DeleteFunc(merged, original.IsSettingsState)

@@ -22,7 +22,8 @@ import (
 // setting survives that delete.
 
 // resetPrefix and the name of a setting make the key that records a reset. A removal deletes all settings
-// too, so only this record shows that it has missed a reset. It sorts before the settings, which override it.
+// too, so only this record shows that it has missed a reset. The record has the former value, and sorts before
+// the settings, which override it.
 const resetPrefix = "-"
 
 // erasureSetting is not a setting of users. It gets a new random value whenever a keyspace's
@@ -68,7 +69,7 @@ func (r *Registry) settingsOver(ctx context.Context, id holdings.ID, s client.Ke
 		}
 		name, isReset := strings.CutPrefix(strings.TrimPrefix(e.Key, prefix), resetPrefix)
 		if isReset {
-			resetSetting(&s, name)
+			resetSetting(&s, name, string(e.Value))
 		} else if !decodeSetting(&s, name, string(e.Value)) {
 			r.drops.Add("setting_not_understood")
 		}
@@ -138,8 +139,8 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 
 func (r *Registry) reset(ctx context.Context, id holdings.ID, setting string) error {
 	key := settingKey(id, setting)
-	if _, err := r.ks.Get(ctx, key, nil); err == nil && r.level() >= protocol.ResetRecords {
-		if _, err := r.ks.Put(ctx, settingKey(id, resetPrefix+setting), nil, nil); err != nil {
+	if e, err := r.ks.Get(ctx, key, nil); err == nil && r.level() >= protocol.ResetRecords {
+		if _, err := r.ks.Put(ctx, settingKey(id, resetPrefix+setting), e.Value, nil); err != nil {
 			return err
 		}
 	}
@@ -237,9 +238,12 @@ func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
 	return true
 }
 
-// resetSetting gives the named setting its default. It ignores an unknown name.
-func resetSetting(s *client.KeyspaceSettings, name string) {
+// resetSetting gives the named setting its default, if it still has the former value.
+func resetSetting(s *client.KeyspaceSettings, name, former string) {
+	before := *s
+	decodeSetting(&before, name, former)
 	switch number := numberOf(s, name); {
+	case before != *s:
 	case name == "frozen":
 		s.Frozen = false
 	case name == "schema":
