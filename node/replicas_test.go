@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -25,14 +23,12 @@ import (
 type deployment struct {
 	cluster   *nodetest.Cluster
 	authority string
+	dns       *testnet.Service
 	disks     bool // run gives each replica a disk and LeaveOnStop
-
-	mu     sync.Mutex // protects listed
-	listed []netip.Addr
 }
 
 func newDeployment(t *testing.T, c *nodetest.Cluster) *deployment {
-	return &deployment{cluster: c, authority: writeAuthority(t, must(trust.NewAuthority(7, time.Now())))}
+	return &deployment{cluster: c, dns: c.Net.Service("app"), authority: writeAuthority(t, must(trust.NewAuthority(7, time.Now())))}
 }
 
 // add lists a new replica in DNS, and does not start it.
@@ -41,10 +37,8 @@ func (d *deployment) add(name string) *nodetest.Machine {
 		Name: name, Authority: d.authority, Join: []string{"app:7950"}, BootstrapExpect: 3,
 		Durability: node.DurabilityMemory, HTTP: "off", StrongKeyspaces: []string{"jobs"},
 	})
-	m.Config.Network, m.Config.Bind = deploymentHost{m.Host, d}, m.Host.Addr(7950)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.listed = append(d.listed, m.Host.IP())
+	m.Config.Bind = m.Host.Addr(7950)
+	d.dns.Add(m.Host)
 	return m
 }
 
@@ -57,28 +51,7 @@ func (d *deployment) start(names ...string) (started []*nodetest.Machine) {
 	return started
 }
 
-func (d *deployment) unlist(m *nodetest.Machine) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.listed = slices.DeleteFunc(d.listed, func(ip netip.Addr) bool { return ip == m.Host.IP() })
-}
-
-type deploymentHost struct {
-	*testnet.Host
-	d *deployment
-}
-
-func (h deploymentHost) LookupNetIP(ctx context.Context, network, name string) ([]netip.Addr, error) {
-	if name != "app" {
-		return h.Host.LookupNetIP(ctx, network, name)
-	}
-	h.d.mu.Lock()
-	defer h.d.mu.Unlock()
-	if len(h.d.listed) == 0 {
-		return nil, &net.DNSError{Name: name, IsNotFound: true}
-	}
-	return slices.Clone(h.d.listed), nil
-}
+func (d *deployment) unlist(m *nodetest.Machine) { d.dns.Remove(m.Host) }
 
 // requireWaiting fails the test unless each server has no Raft group, and gives the reason.
 func requireWaiting(t *testing.T, reason string, machines ...*nodetest.Machine) {

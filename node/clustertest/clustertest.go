@@ -1,5 +1,6 @@
 // Package clustertest runs a meshkv cluster inside a test, on an in-memory network that the test
-// can partition and heal. It needs no ports, files or privileges.
+// can partition and heal. The test can also crash and pause nodes, and run an application's
+// identical replicas. It needs no ports, files or privileges.
 //
 //	func TestFailover(t *testing.T) {
 //		clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -43,6 +44,9 @@ type Cluster struct {
 	seeds   []string // the addresses of the nodes that Start has started
 	servers []string // the names of the servers among them
 	hosts   []string // the names of all attached nodes
+
+	replicas  *testnet.Service
+	processes map[string]*process // by name
 }
 
 // Run calls test with an empty cluster in virtual time; see [testing/synctest]. Timeouts and
@@ -58,7 +62,8 @@ func Run(t *testing.T, test func(t *testing.T, c *Cluster)) {
 
 // New returns an empty cluster that runs in real time, for tests that cannot use [Run].
 func New(t testing.TB) *Cluster {
-	c := &Cluster{t: t, network: testnet.New(1)}
+	c := &Cluster{t: t, network: testnet.New(1), processes: make(map[string]*process)}
+	c.replicas = c.network.Service(replicasName)
 	c.network.SetDelay(testnet.Route{}, latency)
 	return c
 }
@@ -67,8 +72,8 @@ func New(t testing.TB) *Cluster {
 // The nodes stop when the test ends.
 //
 // The first three nodes of the first call are servers, or only the first node if there are fewer.
-// The nodes of later calls join them. To restart a stopped node, pass its name again. A server
-// then returns as a server.
+// The nodes of later calls join them. To restart a stopped or crashed node, pass its name again.
+// A server then returns as a server.
 func (c *Cluster) Start(cfg node.Config, names ...string) []*node.Node {
 	c.t.Helper()
 	switch {
@@ -90,10 +95,12 @@ func (c *Cluster) Start(cfg node.Config, names ...string) []*node.Node {
 		if err != nil {
 			c.t.Fatalf("start node %s: %v", name, err)
 		}
-		c.t.Cleanup(func() {
-			if err := n.Stop(context.Background()); err != nil {
-				c.t.Errorf("stop node %s: %v", name, err)
+		c.run(c.network.Host(name), func(ctx context.Context) error {
+			select {
+			case <-ctx.Done():
+			case <-n.Done():
 			}
+			return n.Stop(context.Background())
 		})
 		nodes, c.seeds = append(nodes, n), append(c.seeds, n.MeshAddr())
 	}
@@ -110,15 +117,24 @@ func (c *Cluster) Start(cfg node.Config, names ...string) []*node.Node {
 // [Cluster.Start]. Otherwise its entries can name hosts, as in "a:7950".
 func (c *Cluster) Attach(cfg node.Config) node.Config {
 	c.t.Helper()
+	if len(cfg.Join) == 0 {
+		cfg.Join = slices.Clone(c.seeds)
+	}
+	return c.attach(cfg)
+}
+
+// attach returns cfg with the network of the host cfg.Name.
+func (c *Cluster) attach(cfg node.Config) node.Config {
+	c.t.Helper()
 	if cfg.Name == "" {
 		c.t.Fatal("attach a node: Config.Name is empty")
 	}
 	host := c.network.Host(cfg.Name)
+	if p := c.processes[cfg.Name]; p != nil && p.crashed && p.host == host {
+		host = host.Successor(cfg.Name)
+	}
 	c.hosts = append(c.hosts, cfg.Name)
 	cfg.Network, cfg.Listen = host, host.ListenTCP
-	if len(cfg.Join) == 0 {
-		cfg.Join = slices.Clone(c.seeds)
-	}
 	return cfg
 }
 
@@ -160,7 +176,8 @@ func (c *Cluster) Dial(n *node.Node, o *client.DialOptions) *client.Client {
 
 // Partition lets the named nodes reach only the nodes of their own group. The nodes that are not
 // listed form one more group. Traffic between groups is dropped silently, as by a broken cable.
-// Partition replaces any earlier partition. Each name must have been passed to Start or Attach.
+// Partition replaces any earlier partition. Each name must have been passed to Start,
+// StartReplica or Attach.
 func (c *Cluster) Partition(groups ...[]string) {
 	c.t.Helper()
 	for _, name := range slices.Concat(groups...) {
