@@ -46,15 +46,16 @@ func (r *removedRestore) addLateSettings(ctx context.Context, late client.Keyspa
 		return err
 	}
 	text, _ := json.Marshal(late) // settings always marshal
-	r.conn.Notef("%s: a node that was cut off had changed the settings to %s", t.Name(), text)
-	if r.opts.DryRun {
+	keepsOwn := t.Settings != r.removed.Settings || r.isDeliberate(client.ModeEventual) && (r.opts.Wins != "" || r.opts.LateWrites)
+	switch {
+	case r.opts.DryRun:
+		r.conn.Notef("%s: a node that was cut off had changed the settings to %s", t.Name(), text)
+		return nil
+	case keepsOwn && r.opts.Wins != WinsBackup:
+		r.conn.Notef("%s: it keeps its current settings, although a node that was cut off had changed them to %s", t.Name(), text)
 		return nil
 	}
-	keepsOwn := r.isDeliberate(client.ModeEventual) && r.opts.Wins != WinsBackup && (r.opts.Wins != "" || r.opts.LateWrites)
-	if keepsOwn || t.Settings != r.removed.Settings {
-		r.conn.Notef("%s: it keeps its current settings instead", t.Name())
-		return nil
-	}
+	r.conn.Notef("%s: a node that was cut off had changed the settings, so they are now the defaults except for %s", t.Name(), text)
 	description := describe.Description{Mode: string(client.ModeEventual), Settings: late}
 	_, err = description.Apply(ctx, t, describe.ApplyOptions{Settings: describe.Replace, WriteKeys: func() error { return nil }})
 	return err

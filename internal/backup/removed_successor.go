@@ -254,7 +254,8 @@ func (r *removedRestore) chooseSettings(ctx context.Context, t *bulk.Target) err
 		}
 	}
 	keepsOwn := policy == describe.Keep || policy == describe.IfUnset && own != client.KeyspaceSettings{}
-	if keepsOwn && own != r.removed.Settings {
+	isLate := r.kept.LateSettings != nil && own == *r.kept.LateSettings
+	if keepsOwn && own != r.removed.Settings && !isLate {
 		r.conn.Notef("%s: the keyspace was recreated on purpose, so it keeps its own settings; 'meshkv keyspace ls --removed -o json' shows those of the removed one", t.Name())
 	}
 	return nil

@@ -362,7 +362,7 @@ func changeSettingsWhileCutOff(t *testing.T, test func(s shell, has func(client.
 		s.do("put ks/a 1", "keyspace set ks --max-keys 5 --rate 7")
 		nodetest.Settle(10 * time.Second)
 		bed.cutOff("a2", "a1")
-		edge.do("keyspace set ks --max-keys none --rate none --max-value 50")
+		edge.do("keyspace set ks --max-keys none --rate none --max-value 50 --history 48h")
 		s.do("keyspace set ks --rate 100", "keyspace rm ks")
 		bed.cluster.Net.Heal()
 		nodetest.Settle(5 * time.Minute)
@@ -379,11 +379,11 @@ func TestKeyspaceRestoreAppliesLateSettingsOnce(t *testing.T) {
 	changeSettingsWhileCutOff(t, func(s shell, has func(client.KeyspaceSettings)) {
 		s.expect("keyspace restore ks --dry-run", codeOK, "cut off had changed the settings")
 		s.expect("keyspace restore ks", codeOK, "cut off had changed the settings")
-		has(client.KeyspaceSettings{Rate: 100, MaxValue: 50})
+		has(client.KeyspaceSettings{Rate: 100, MaxValue: 50, History: "48h"})
 		s.do("keyspace restore ks --wins backup")
-		has(client.KeyspaceSettings{Rate: 100, MaxValue: 50})
+		has(client.KeyspaceSettings{Rate: 100, MaxValue: 50, History: "48h"})
 		s.do("keyspace set ks --max-keys 5 --max-value none", "keyspace restore ks --late-writes")
-		has(client.KeyspaceSettings{Rate: 100, MaxKeys: 5})
+		has(client.KeyspaceSettings{Rate: 100, MaxKeys: 5, History: "48h"})
 	})
 }
 
