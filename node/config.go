@@ -151,6 +151,19 @@ type Config struct {
 	// If the replicas have a DataDir but get new names in a rollout, also set LeaveOnStop.
 	// Otherwise a stopped replica remains a voter for 5 minutes, and new ones are not ready meanwhile.
 	BootstrapExpect int
+	// SelfHeal lets identical replicas recover from a lost quorum without an operator. It requires
+	// BootstrapExpect and a node without a disk, on every server.
+	//
+	// The servers heal once every address in Join or Seeds answers, a majority of the voters is not among
+	// them, and the old leases have expired. Fencing tokens keep rising, but the latest strong writes
+	// may be lost, or all of them if no voter survives; see OnStrongLoss. If the seeds omit a replica that is
+	// running or paused, a lock can have two holders until the two sides meet.
+	SelfHeal bool
+	// OnStrongLoss, if not nil, is called when acknowledged strong writes may have been lost: after a
+	// keyspace has healed or was recovered, and after this node has switched to the strong keyspaces of other
+	// servers. With BootstrapExpect, it is also called at the servers that create a cluster, which
+	// cannot know whether they had predecessors. Calls do not overlap, and Stop waits for the current one.
+	OnStrongLoss func(StrongLoss)
 	// LogStore selects the storage engine for a server's Raft logs: "journal" (the
 	// default) or "boltdb".
 	LogStore string
@@ -391,6 +404,9 @@ func (c Config) complete() (_ Config, errs []error) {
 		invalid("--bootstrap-expect requires --join with the addresses of all servers, or a name that resolves to them")
 	case expect > 1 && onlyLoopback:
 		invalid("--bootstrap-expect needs a CA, without which the node listens only on loopback; set --authority to the file from 'meshkv ca init', or set --insecure and --bind on a trusted network")
+	}
+	if c.SelfHeal && (c.BootstrapExpect == 0 || !c.inMemory()) {
+		invalid("--self-heal is for identical replicas without disks, so it requires --bootstrap-expect and --durability memory")
 	}
 	if d := c.FailureTimeout; d != 0 && (d < minFailureTimeout || d > maxFailureTimeout) {
 		invalid("--failure-timeout must be between %s and %s, not %s", minFailureTimeout, maxFailureTimeout, d)

@@ -24,6 +24,7 @@ var fieldNames = optnames.New(map[string]string{
 	"--join TOKEN@HOST":    "TOKEN@HOST in Config.Join",
 	"--keyspaces":          "Config.Keyspaces",
 	"--leave-on-terminate": "Config.LeaveOnStop",
+	"--self-heal":          "Config.SelfHeal",
 	"--max-memory":         "Config.MaxMemory",
 	"--name":               "Config.Name",
 	"--ready-alone":        "Config.ReadyAlone",

@@ -52,7 +52,7 @@ func (n *Node) serveOnceMore(ctx context.Context) error {
 		cfg.rescuedVault, cfg.Name = n.security.Vault(), trust.SecondName(n.cfg.Name, uint32(n.mesh.NodeID()))
 	}
 	cfg.HTTP, cfg.Server, cfg.BootstrapServers, cfg.Roles = "off", false, nil, nil
-	cfg.AdminSocket, cfg.BootstrapExpect = "off", 0
+	cfg.AdminSocket, cfg.BootstrapExpect, cfg.OnStrongLoss = "off", 0, nil
 	for _, m := range n.directory.View().Monitored {
 		if !m.Self && len(cfg.Join) < maxRescueSeeds {
 			cfg.Join = append(cfg.Join[:len(cfg.Join):len(cfg.Join)], m.Addr)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -34,6 +35,7 @@ func (n *Node) newStrong() {
 		Logger:    n.log,
 
 		Reservations: n.removed.Reservations,
+		OnLoss:       n.cfg.reportLoss,
 	})
 	n.mirrors = readreplica.NewMirrors(readreplica.MirrorConfig{
 		Name:      n.cfg.Name,
@@ -93,13 +95,16 @@ func (n *Node) openServer() error {
 		Bootstrap:    n.cfg.BootstrapServers,
 		Expect:       n.cfg.BootstrapExpect,
 		LogStore:     logstore.Kind(n.cfg.LogStore),
-		Listener:     &meshListener{conns: n.mesh.ServerConns(), addr: meshAddr(n.MeshAddr()), closed: make(chan struct{})},
-		Stopping:     n.end.draining.Load,
-		DiskFull:     func() bool { return n.capacity.Disk.Check() != nil },
-		Failed:       n.end.cancel,
-		Removed:      n.removed.SaveStrong,
-		Now:          n.cfg.Now,
-		Fsync:        n.cfg.Fsync,
+		Heals:        n.cfg.SelfHeal,
+		Listen: func() net.Listener {
+			return &meshListener{conns: n.mesh.ServerConns(), addr: meshAddr(n.MeshAddr()), closed: make(chan struct{})}
+		},
+		Stopping: n.end.draining.Load,
+		DiskFull: func() bool { return n.capacity.Disk.Check() != nil },
+		Failed:   n.end.cancel,
+		Removed:  n.removed.SaveStrong,
+		Now:      n.cfg.Now,
+		Fsync:    n.cfg.Fsync,
 
 		HistoryRetention: n.cfg.StrongHistory,
 	}

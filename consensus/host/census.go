@@ -23,6 +23,10 @@ type inventory struct {
 	Replicas map[string]replicaState `json:"replicas"` // by keyspace name and generation; empty and damaged replicas are omitted
 	Now      time.Time               `json:"now"`      // the server's wall clock
 
+	// The next fields are set only with Config.Fleet; see healing.RollCall.
+	Heals  bool          `json:"heals,omitempty"`
+	Leases time.Duration `json:"leases,omitempty"`
+
 	skew   time.Duration // absolute difference between Now and this server's clock
 	old    bool          // the server's version is too old to send an inventory, so only ID is known
 	silent bool          // membership considers the server alive, but it did not answer
@@ -73,6 +77,9 @@ func (h *Host) inventory() (inventory, error) {
 		}
 	}
 	inv.Now = h.now()
+	if h.healer != nil {
+		inv.Heals, inv.Leases = true, h.healer.longestLease()
+	}
 	return inv, nil
 }
 
@@ -231,10 +238,11 @@ func (s census) diagnose(k *placement.Keyspace) (d diagnosis) {
 		if inv.old && slices.Contains(voters, inv.ID) {
 			state, ok = replicaState{Group: k.Group()}, true
 		}
-		// Also count a replica whose epoch (its number of recoveries) is one higher
+		// Also count a replica whose epoch (its number of recoveries) is higher
 		// than the placement table's. That replica was recovered, but the recovery was
 		// interrupted before the table recorded it.
-		if ok && (state.Group == k.Group() || epochOf(state.Group) == k.Epoch+1) {
+		recovered := epochOf(state.Group) == k.Epoch+1 || k.Name == System && epochOf(state.Group) > k.Epoch
+		if ok && (state.Group == k.Group() || recovered) {
 			d.survivors = append(d.survivors, survivor{placement.Replica{Server: name, ID: inv.ID}, state})
 			d.hasLeader = d.hasLeader || state.HasLeader && state.Group == k.Group()
 		}

@@ -350,6 +350,9 @@ func (c *controller) round(ctx context.Context, view *machine.View, work *sync.W
 	republish := c.republishDue(now)
 	if republish {
 		c.lastFullPublish = now
+		// An entry that the table has lost may arrive after renew, from the other side of a partition.
+		lost := func(e Entry) bool { return !machine.SameEpoch(e.Revision, uint64(view.Status().Revision)) }
+		c.initialized = c.initialized && (c.h.healer == nil || !slices.ContainsFunc(c.h.sortedEntries(), lost))
 	}
 	logs := make(map[string]Entry)
 	for _, e := range all {

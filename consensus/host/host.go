@@ -56,6 +56,9 @@ type Config struct {
 	// Candidates is required with Expect. It returns the names of all other running servers, or
 	// an error as MayBootstrap does, also while the list may be incomplete.
 	Candidates func() ([]string, error)
+	// Fleet, if not nil, makes the server recover a Raft group by itself once a majority of its voters is
+	// proven to be gone; see docs/design/healing.md. Dir must not outlast the process then.
+	Fleet Fleet
 	// Newcomer means that the node is about to join a cluster for the first time. The
 	// node may already have a placement table of its own. When two tables meet, the
 	// older or the restored one takes precedence. Newcomer therefore resets the times
@@ -111,6 +114,7 @@ type Host struct {
 	beats    *heartbeat.Coalescer
 	rafts    *raftnet.Net
 	contacts contacts
+	healer   *healer // nil without Config.Fleet
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -196,6 +200,10 @@ func Open(c Config) (_ *Host, err error) {
 	}
 	h.triggerReconcile()
 	h.ctx, h.cancel = context.WithCancel(context.Background())
+	if c.Fleet != nil {
+		h.healer = &healer{h: h}
+		h.work.Go(h.healer.run)
+	}
 	h.work.Go(func() {
 		if err := h.mux.Run(h.ctx); err != nil && h.ctx.Err() == nil {
 			h.fail(fmt.Errorf("accept streams from other servers: %w", err))

@@ -72,6 +72,9 @@ func (h *Host) RecoverFrom(ctx context.Context, name, survivor string, o Recover
 		return Recovered{}, err
 	}
 	next := placement.Recover(e.Keyspace, self)
+	if name == System {
+		next.Epoch = nextSystemEpoch(e, self, false)
+	}
 	if next.Floor, err = h.recoveryFloor(e.Keyspace, o); err != nil {
 		return Recovered{}, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"slices"
 	"strings"
@@ -33,6 +34,11 @@ type RecoverOptions struct {
 	// If Upgraded is false, the options Force and Floor are refused. A recovered group
 	// then gets a new starting value only if it already has one.
 	Upgraded bool
+
+	// A healer sets these fields. rollCall replaces the first census, and only the groups with
+	// an ID in proven are recovered.
+	rollCall census
+	proven   []string
 }
 
 // A LostGroup is a Raft group without a quorum, and the plan or outcome of its recovery.
@@ -58,7 +64,10 @@ func (h *Host) RecoverAll(ctx context.Context, o RecoverOptions) ([]LostGroup, e
 	if err := o.check(); err != nil {
 		return nil, err
 	}
-	s := h.takeCensus(ctx, o.Servers)
+	s := o.rollCall
+	if s == nil {
+		s = h.takeCensus(ctx, o.Servers)
+	}
 	if _, ok := h.Entry(System); !ok {
 		return nil, fmt.Errorf("%w: no server knows of a placement table, which lists the strong keyspaces, so there is nothing to recover; bootstrap the cluster and restore a backup", ErrNotReady)
 	}
@@ -159,6 +168,9 @@ func silentAdvice(name string, servers []string) string {
 // recoverGroup recovers or resets one group, and updates g.
 func (h *Host) recoverGroup(ctx context.Context, s census, g *LostGroup, o RecoverOptions) error {
 	k := g.Entry.Keyspace
+	if o.rollCall != nil && !slices.Contains(o.proven, k.Group()) {
+		return nil
+	}
 	server := g.Survivor
 	if server == "" {
 		if !o.Force {
@@ -189,6 +201,9 @@ func (h *Host) recoverGroup(ctx context.Context, s census, g *LostGroup, o Recov
 	if r.Next = placement.Recover(k, to); g.Survivor == "" {
 		r.Next = placement.Reset(k, to)
 	}
+	if k.Name == System {
+		r.Next.Epoch = nextSystemEpoch(g.Entry, to, o.rollCall != nil)
+	}
 	var got Recovered
 	var err error
 	if r.Next.Floor, err = h.recoveryFloor(k, o); err != nil {
@@ -212,6 +227,22 @@ func (h *Host) recoverGroup(ctx context.Context, s census, g *LostGroup, o Recov
 	return nil
 }
 
+// healedEpochs is the number of epochs among which a healer chooses.
+const healedEpochs = 1024
+
+// nextSystemEpoch returns the epoch of the system group after its recovery on a server. The revisions of that
+// epoch exceed that of e, even if version 0.5 has given the group a floor.
+//
+// If wrong seeds let two sides of a partition heal, their epochs differ, so that all entries of one side
+// supersede those of the other.
+func nextSystemEpoch(e Entry, server placement.Replica, heals bool) uint64 {
+	last := max(e.Keyspace.Epoch, e.Revision/machine.RevisionsPerEpoch)
+	if !heals {
+		return last + 1
+	}
+	return last + 1 + uint64(crc32.ChecksumIEEE([]byte(server.ID))%healedEpochs)
+}
+
 // recoveryFloor returns the value (floor) above which k's revisions, fencing tokens and
 // lease IDs continue after a recovery.
 //
@@ -219,6 +250,9 @@ func (h *Host) recoverGroup(ctx context.Context, s census, g *LostGroup, o Recov
 // some server is too old to support floors, k gets one only if k, or a keyspace that
 // shares its Raft group, already has one.
 func (h *Host) recoveryFloor(k placement.Keyspace, o RecoverOptions) (placement.Floor, error) {
+	if k.Name == System {
+		return placement.Floor{}, nil
+	}
 	earlier := []placement.Keyspace{k}
 	for _, e := range h.sortedEntries() {
 		if e.Keyspace.Log == k.Name && !e.Keyspace.Removed {
@@ -226,7 +260,7 @@ func (h *Host) recoveryFloor(k placement.Keyspace, o RecoverOptions) (placement.
 		}
 	}
 	var s Spec
-	if o.Upgraded && k.Name != System {
+	if o.Upgraded {
 		s.Epoch = &EpochRequest{Now: h.now(), AtLeast: o.Floor}
 	}
 	return h.floorFor(s, earlier...)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/group"
+	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
@@ -140,7 +141,10 @@ func (h *Host) reconcile(e Entry) error {
 	current, store := k.Group(), storeOf(k)
 	duty := k.Duty(h.identity.server(h.cfg.Zone))
 	storedGroup := h.identity.storeGroup(store)
-	if epochOf(storedGroup) > k.Epoch && !k.Removed { // this server has recovered the group, but the placement table has not recorded that yet
+	// If two sides of a partition have healed, the entries of one replace later epochs of the other.
+	_, recovers := h.identity.get().Recoveries[store]
+	superseded := h.healer != nil && !recovers && !machine.SameEpoch(e.Revision, h.identity.get().Entries[k.Name].Revision)
+	if epochOf(storedGroup) > k.Epoch && !k.Removed && !superseded { // this server has recovered the group, but the placement table has not recorded that yet
 		return h.finishRecovery(store)
 	}
 	if err := h.identity.clearRecovery(store); err != nil {

@@ -278,3 +278,14 @@ func (v *View) Grants(yield func(name string, session LeaseID, delay uint64)) {
 		return true
 	})
 }
+
+// OldestToken returns the lowest fencing token of the locks that a session holds. It scans all held locks.
+func (v *View) OldestToken(session LeaseID) (token Token, holds bool) {
+	v.held.Scan(func(c *claim) bool {
+		if c.id.Session == session && (!holds || c.token < token) {
+			token, holds = c.token, true
+		}
+		return true
+	})
+	return token, holds
+}

@@ -27,7 +27,17 @@ var (
 // floor is above them, in whichever cluster it is computed. The clock reaches 2^53 in 2255.
 type Floor struct {
 	Value uint64 `json:"value"`
-	Time  int64  `json:"time"` // when the counters were at Value, in Unix microseconds
+	Time  int64  `json:"time"` // when the counters were at Value, in Unix microseconds; 0 unless a restore or recovery has set the floor
+}
+
+// Retired returns the fencing token up to which locks are not renewed, or 0. Locks survive a restore or
+// recovery. Any other floor has locks below it only if it was raised above that of another placement table,
+// and a fenced resource may then reject their holders.
+func (f Floor) Retired() uint64 {
+	if f.Time != 0 {
+		return 0
+	}
+	return f.Value
 }
 
 // NextFloor uses the time in microseconds as a starting value for revisions, and

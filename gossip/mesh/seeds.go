@@ -47,6 +47,7 @@ type seed struct {
 	busy      int // consecutive attempts in which the seed accepted a connection, but did not answer
 	next      time.Time
 	refreshAt time.Time // when to resolve the host name again
+	lookedUp  time.Time // when the look-up that returned resolved has started
 	err       error     // why the last attempt to reach the seed failed
 }
 
@@ -62,6 +63,8 @@ type SeedStatus struct {
 	// Silent is the first of the seed's addresses that was not reached. It is empty if there
 	// is none, or if the host name has not been resolved.
 	Silent string
+	// LookedUp is when the last successful look-up of the seed has started. For an IP address, it is now.
+	LookedUp time.Time
 	// Self is true if every address of the seed leads to this node.
 	Self bool
 	// Problem is a human-readable reason why the seed was not reached. It is empty
@@ -82,6 +85,10 @@ func (m *Mesh) Seeds() []SeedStatus {
 	out := make([]SeedStatus, 0, len(m.roster.seeds))
 	for _, s := range m.roster.seeds {
 		st := SeedStatus{Addr: s.addr, Reached: m.roster.seedReached(s)}
+		st.LookedUp = s.lookedUp
+		if host, _, _ := net.SplitHostPort(s.addr); net.ParseIP(host) != nil {
+			st.LookedUp = time.Now()
+		}
 		addrs := m.roster.addressesOf(s)
 		unreached := func(a string) bool { return !m.roster.addrReached(s, a) }
 		foreign := func(a string) bool { return a != m.roster.self.addr && s.answered[a] != m.roster.self.name }
@@ -285,6 +292,7 @@ func (m *Mesh) dialSeed(ctx context.Context, s *seed, work *sync.WaitGroup) {
 		return
 	}
 	m.mu.Lock()
+	s.lookedUp = start
 	try := m.roster.nextSeedAddrs(s, resolved)
 	m.mu.Unlock()
 	answers := make([]seedAnswer, len(try))

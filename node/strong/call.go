@@ -68,6 +68,9 @@ func (s *Space) call(ctx context.Context, c *client.StrongCall) (client.StrongRe
 		if err := s.checkOwner(ctx, c); err != nil {
 			return client.StrongReply{}, err
 		}
+		if err := s.checkNotRetired(c.Session); err != nil {
+			return client.StrongReply{}, err
+		}
 		ttl, err := s.r.KeepAlive(ctx, machine.LeaseID(c.Session))
 		if err == nil {
 			s.r.SetLeaseLabel(ctx, machine.LeaseID(c.Session), c.Label)

@@ -24,6 +24,7 @@ type Space struct {
 	level func(nodes ...string) int
 	// reserved is nil if no keyspace has had the name before; see SetReservations.
 	reserved reservation.Source
+	retired  func() uint64 // see SetRetired; may be nil
 	pools    poolLocks
 }
 

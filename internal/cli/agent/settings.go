@@ -62,6 +62,7 @@ type Settings struct {
 	Insecure            bool
 	MaxMemory           string
 	LimitReads          bool
+	SelfHeal            bool
 	LogLevel, LogFormat string
 	SparseMetrics       bool
 	QuietHolds          bool
@@ -117,6 +118,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.Server, "server", false, "run as a server, which stores replicas of strong keyspaces and takes part in Raft")
 	f.StringSliceVar(&s.BootstrapServers, "bootstrap-servers", nil, "comma-separated names of the 1, 3 or 5 servers that form the first Raft group of a new cluster; pass the same list to each of them")
 	f.IntVar(&s.BootstrapExpect, "bootstrap-expect", 0, "number of identical servers, 1, 3 or 5, that form the first Raft group; --join must resolve to all of them. Implies --server, and --leave-on-terminate with --durability memory")
+	f.BoolVar(&s.SelfHeal, "self-heal", false, "with --bootstrap-expect and --durability memory: recover from a lost quorum without an operator, which may lose strong writes")
 	f.StringVar(&s.LogStore, "log-store", "", "storage for a server's Raft logs: journal or boltdb; cannot be changed later (default: journal)")
 	f.StringVar(&s.StrongHistory, "strong-history", "", "how long a server retains old revisions of strong keyspaces, such as 24h, or 'forever' to retain them until a client compacts them or space runs out (default: 1h)")
 	f.DurationVar(&s.ReapAfter, "reap-after", d.ReapAfter, "remove a failed node from the member list after this long")
@@ -235,7 +237,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 		Server: s.Server, BootstrapServers: s.BootstrapServers, LogStore: s.LogStore,
 		ReapAfter: s.ReapAfter, LeaveOnStop: s.LeaveOnTerminate, Disposable: s.Disposable, Logger: log,
 		SparseMetrics: s.SparseMetrics, ReadyAlone: s.ReadyAlone, QuietHolds: s.QuietHolds, LimitReads: s.LimitReads,
-		BootstrapExpect: s.BootstrapExpect, FailureTimeout: s.FailureTimeout,
+		BootstrapExpect: s.BootstrapExpect, SelfHeal: s.SelfHeal, FailureTimeout: s.FailureTimeout,
 		AdminSocket: cmp.Or(s.AdminSocket, "on"), SocketGroup: s.SocketGroup,
 	}
 	if s.BootstrapExpect != 0 && s.Durability == "memory" {

@@ -31,6 +31,7 @@ const (
 	Zone             Code = "zone"               // the loss of one zone would stop a group
 	HealthUnknown    Code = "health_unknown"     // the state of the groups could not be determined
 	FewServers       Code = "few_servers"        // the cluster cannot survive the loss of a server
+	Healing          Code = "healing"            // a group has lost its quorum, and this server waits before it recovers the group
 	Bootstrap        Code = "bootstrap"          // this server cannot create or join the placement table
 	NoPlacementTable Code = "no_placement_table" // this server has found no placement table to join
 	SecondTable      Code = "second_table"       // the server in Subject has a second placement table

@@ -30,6 +30,7 @@ var warningForms = []warningForm{
 	{FewServers, "; ", "servers", "servers"},
 	{Bootstrap, "; ", "strong", "strong keyspaces cannot begin"},
 	{NoPlacementTable, ". ", "strong", "strong keyspaces cannot begin"},
+	{Healing, "; ", "warning", "{sentence}"},
 	{SecondTable, "; ", "warning", "{sentence}"},
 	{SecondCluster, ": ", "this", "{cause}"},
 	{RaftStalled, "; ", "warning", "{sentence}"},

@@ -40,6 +40,8 @@ func (t *target) callStrong(ctx context.Context, c *client.Call) (reply client.R
 	}
 	result, _ := reply.Document.(client.StrongReply)
 	switch kind := c.Strong.Kind; {
+	case kind == client.CallGrant, kind == client.CallKeepAlive:
+		r.cfg.Strong.NoteLease(time.Duration(result.TTL) * time.Millisecond)
 	case kind == client.CallEvents && r.revisions.Get(t.name) == 0:
 		// The reply may come from a replica that has just restarted; see restartState.
 	case kind.Spec().Has(op.RaisesWatermark):

@@ -37,7 +37,7 @@ func (m *HealthMonitor) Run(ctx context.Context) {
 		m.awaitHandover(ctx, h)
 	}
 	for wait.Sleep(ctx, pulse.Until(time.Now(), watchInterval)) == nil {
-		if len(m.stalledGroups(time.Now()).Groups) > 0 || len(h.Displaced()) > 0 {
+		if len(m.stalledGroups(time.Now()).Groups) > 0 || len(m.cfg.Strong.Host().Displaced()) > 0 { // the host may have been replaced
 			m.Survey(ctx)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/puzpuzpuz/xsync/v4"
 
 	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -28,7 +29,7 @@ import (
 // is its claim. From the claims, every node chooses the same table, and ignores the
 // entries of all other tables. A server whose table was not chosen is fenced: it is not
 // ready, and its replicas serve no client. Fencing deletes nothing, and ends if the
-// choice changes.
+// choice changes. Only a server that heals then discards its table; see rivals.go.
 
 const (
 	// conflictInterval is how often the choice is reevaluated during a conflict.
@@ -115,9 +116,10 @@ type tableChoice struct {
 	foreign atomic.Bool            // an entry of another placement table was seen since the last evictForeign
 	changed chan struct{}          // capacity 1; asks resolveConflicts to reevaluate the choice
 
-	mu      sync.Mutex            // protects the fields below
-	systems map[string]host.Entry // each placement table's entry for its own Raft group, by table ID
-	ignored []string              // servers with other placement tables, sorted
+	mu      sync.Mutex                 // protects the fields below
+	systems map[string]host.Entry      // each placement table's entry for its own Raft group, by table ID
+	floors  map[string]placement.Floor // the highest floor in any placement table, by keyspace
+	ignored []string                   // servers with other placement tables, sorted
 }
 
 // chosen returns the ID of the chosen placement table, or "".
@@ -132,16 +134,17 @@ func (c *tableChoice) chosen() string {
 // table. A node that has not chosen yet chooses the table of e.
 func (c *tableChoice) admit(e host.Entry) bool {
 	c.id.CompareAndSwap(nil, &e.Cluster)
+	c.mu.Lock()
+	c.noteFloor(&e.Keyspace)
 	if e.Keyspace.Name == host.System {
-		c.mu.Lock()
 		if had, ok := c.systems[e.Cluster]; e.After(had) {
 			if !ok && len(c.systems) >= maxTables || c.systems == nil {
 				c.systems = make(map[string]host.Entry) // placement tables that still exist will publish their entry again
 			}
 			c.systems[e.Cluster] = e
 		}
-		c.mu.Unlock()
 	}
+	c.mu.Unlock()
 	if e.Cluster != c.chosen() {
 		c.foreign.Store(true)
 		wait.Notify(c.changed)
@@ -171,11 +174,11 @@ func (m *Manager) Claim() *peers.PlacementClaim {
 		return nil
 	}
 	id, joined := h.Catalog()
-	claim := &peers.PlacementClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID()}
+	claim := &peers.PlacementClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID(), Heals: m.heals}
 	// A rebuilt cluster accepts the nodes of its predecessor only if it has the same CA.
 	// In an unsecured cluster, a second placement table is always an accident, restored
-	// or not.
-	if m.secured {
+	// or not. A table that has healed may be empty, so it must supersede no other.
+	if m.secured && !m.heals {
 		claim.Restored = h.LastRestore().UnixMilli()
 	}
 	return claim
@@ -229,21 +232,36 @@ func (m *Manager) choose() (conflict bool) {
 	if len(superseded) > 0 {
 		m.dropLostServers(claims, superseded)
 	}
+	view := m.cfg.Directory.View()
+	describe := func(server string) (alive, diskless bool) {
+		s := view.Member(server)
+		if s.Self {
+			return true, m.dataDir == ""
+		}
+		return s.Alive(), s.Record != nil && s.Record.Diskless
+	}
 	c.mu.Lock()
 	was := c.chosen()
-	id := cmp.Or(chooseTable(claims, c.systems, superseded), was)
-	c.ignored = nil
+	contenders, heals := healingContenders(claims, c.systems, describe)
+	if !heals {
+		contenders = claims
+	}
+	id := cmp.Or(chooseTable(contenders, c.systems, superseded), was)
+	c.ignored, conflict = nil, len(superseded) > 0 // a lost server may return at any time
 	for _, server := range slices.Sorted(maps.Keys(claims)) {
 		if claim := claims[server]; claim != nil && claim.ID != "" && claim.ID != id {
-			c.ignored = append(c.ignored, server)
+			conflict = true
+			if alive, _ := describe(server); alive || !heals {
+				c.ignored = append(c.ignored, server)
+			}
 		}
 	}
-	conflict = len(c.ignored) > 0 || len(superseded) > 0 // a lost server may return at any time
 	c.fenced.Store(slices.Contains(c.ignored, m.cfg.Name))
 	c.mu.Unlock()
 	if id != was {
 		if was != "" {
 			m.cfg.Logger.Warn("the cluster's servers use another placement table than this node did; forgetting the strong keyspaces of the previous one", "table", id, "previous", was)
+			m.losses.add(causeConflict)
 		}
 		m.switchTable(id)
 	}
@@ -281,6 +299,7 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 		}
 	}
 	var advertised peers.PlacementClaim
+	var lostSince time.Time
 	for again := true; ; {
 		if !again {
 			select {
@@ -290,6 +309,15 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 			}
 		}
 		again = m.choose()
+		switch {
+		case !m.hasLost():
+			lostSince = time.Time{}
+		case lostSince.IsZero():
+			lostSince = time.Now()
+		case time.Since(lostSince) >= rejoinAfter:
+			m.rejoin(ctx)
+			m.choose()
+		}
 		m.passEntriesToHost()
 		if claim := m.Claim(); claim != nil && *claim != advertised {
 			if err := m.cfg.Directory.Register(ctx); err != nil {
@@ -303,7 +331,7 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 		// choice of placement table may still change. Delete the entries of other
 		// tables only after the choice has been stable for conflictInterval.
 		id := m.choice.chosen()
-		if !again && !m.choice.foreign.Load() {
+		if !again && !m.choice.foreign.Load() && (!m.IsServer() || len(m.exceededFloors()) == 0) {
 			continue
 		}
 		if wait.Sleep(ctx, conflictInterval) != nil {
@@ -312,6 +340,7 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 		m.choice.foreign.Store(false)
 		if again = m.choose() || again; m.choice.chosen() == id {
 			m.evictForeign(ctx)
+			again = m.raiseFloors(ctx) || again
 		}
 	}
 }
@@ -349,7 +378,9 @@ func (m *Manager) FencedReason() string {
 
 func (m *Manager) fencedProblem() problem.Problem {
 	fix := "restart it"
-	if m.dataDir != "" {
+	if m.heals {
+		fix = "it joins the other table by itself once a server of that table is running"
+	} else if m.dataDir != "" {
 		fix = "stop it, move " + filepath.Join(m.dataDir, Dir) + " aside, and start it again"
 	}
 	return problem.Problem{

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -192,6 +193,9 @@ func (m *Manager) watchPublished(ctx context.Context) {
 		e, err := m.ReadPublished(ev.Entry.Key)
 		if err != nil {
 			return
+		}
+		if m.IsServer() && m.isExceeded(e) {
+			wait.Notify(m.choice.changed)
 		}
 		if m.Learn(e) {
 			m.cfg.Logger.Debug("discovered a strong keyspace", "keyspace", e.Keyspace.Name, "revision", e.Revision)

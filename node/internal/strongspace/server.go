@@ -53,6 +53,12 @@ type ServerConfig struct {
 	// remember this node can reconnect to it.
 	FixedPort bool
 
+	// Heals makes the server recover a lost quorum, and rejoin if its placement table has lost against
+	// another. It requires Expect, and an empty DataDir.
+	Heals bool
+	// Listen returns a new listener for the streams of other servers.
+	Listen func() net.Listener
+
 	// Removed is host.Config.Removed.
 	Removed func(id string, last func() (*machine.View, machine.Revision, error))
 	// HistoryRetention is how long a strong keyspace that this server leads retains history.
@@ -64,7 +70,6 @@ type ServerConfig struct {
 	Expect       int
 	SystemVoters int
 	LogStore     logstore.Kind
-	Listener     net.Listener
 	Stopping     func() bool
 	DiskFull     func() bool
 	Failed       func(error)
@@ -100,9 +105,13 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 			c.Failed(diskError(err))
 		}
 	}
-	m.expects = c.Expect > 0
+	m.expects, m.heals, m.failed = c.Expect > 0, c.Heals, failed
+	m.now = c.Now
+	if c.Now == nil {
+		m.now = time.Now
+	}
 	gate := &bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort}
-	h, err := host.Open(host.Config{
+	cfg := host.Config{
 		HistoryRetention: c.HistoryRetention,
 		Removed:          c.Removed,
 		Policy:           placement.Policy{ReplaceAfter: replaceAfter},
@@ -111,7 +120,6 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		Zone:         c.Zone,
 		Dir:          filepath.Join(dir, Dir),
 		SystemVoters: c.SystemVoters,
-		Listener:     c.Listener,
 		Dial:         m.cfg.Mesh.DialServer,
 		DialTimeout:  peers.DialTimeout,
 		Alive:        m.aliveSince,
@@ -129,7 +137,15 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		Candidates:   gate.candidates,
 		Newcomer:     m.isNewcomer(c.IdentityPath),
 		Changed:      func() { wait.Notify(m.choice.changed) },
-	})
+	}
+	if c.Heals {
+		cfg.Fleet = &m.fleet
+	}
+	m.open = func() (*host.Host, error) {
+		cfg.Listener = c.Listen()
+		return host.Open(cfg)
+	}
+	h, err := m.open()
 	if err != nil {
 		m.removeTempDir()
 		return diskError(err)
@@ -157,8 +173,37 @@ func (m *Manager) passEntriesToHost() {
 	}
 }
 
+// rejoin replaces the host by an empty one, which then registers in the chosen placement table.
+func (m *Manager) rejoin(ctx context.Context) {
+	m.hostMu.Lock()
+	defer m.hostMu.Unlock()
+	old := m.host.Load()
+	if old == nil || m.open == nil {
+		return
+	}
+	m.cfg.Logger.Warn("discarding this server's strong keyspaces, because the cluster uses another placement table", "table", m.choice.chosen())
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	if err := old.Close(ctx); err != nil {
+		m.cfg.Logger.Debug("failed to close the discarded replicas cleanly", "err", err)
+	}
+	if err := os.RemoveAll(filepath.Join(m.tempDir.Path(), Dir)); err != nil {
+		m.failed(err)
+		return
+	}
+	h, err := m.open()
+	if err != nil {
+		m.failed(err)
+		return
+	}
+	m.host.Store(h)
+}
+
 // Close transfers this server's Raft leaderships and closes its replicas. ctx limits the wait.
 func (m *Manager) Close(ctx context.Context) {
+	m.hostMu.Lock()
+	defer m.hostMu.Unlock()
+	m.open = nil
 	h := m.host.Load()
 	if h == nil {
 		return
@@ -222,6 +267,10 @@ func (m *Manager) Local(name string) (*strong.Space, bool) {
 	if e, _ := h.Entry(name); e.Keyspace.Gen > 1 {
 		l.space.SetReservations(m.cfg.Reservations(name, e.Keyspace.Gen))
 	}
+	l.space.SetRetired(func() uint64 {
+		e, _ := h.Entry(name)
+		return e.Keyspace.CurrentFloor().Retired()
+	})
 	m.local.Store(name, l)
 	return l.space, true
 }

@@ -23,6 +23,7 @@ func (m *Manager) Warnings() (all []problem.Problem) {
 			all = append(all, p)
 		}
 	}
+	all = append(all, m.fleet.warnings()...)
 	m.choice.mu.Lock()
 	ignored := m.choice.ignored
 	m.choice.mu.Unlock()

@@ -1,0 +1,122 @@
+package strongspace
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/internal/peers"
+)
+
+// This file ends a split, in which two groups of servers have each served the strong keyspaces.
+
+const (
+	// rejoinAfter is how long the table of a server that heals must have lost before the server discards it.
+	rejoinAfter = 3 * time.Second
+	// raiseTimeout limits one attempt to raise the floors.
+	raiseTimeout = 5 * time.Second
+)
+
+// healingContenders returns the claims among which to choose if the servers heal. A failed server
+// without a disk then does not count, and a table with a quorum beats one without. It returns false if
+// no server heals, or if some have disks.
+func healingContenders(claims map[string]*peers.PlacementClaim, systems map[string]host.Entry, member func(string) (alive, diskless bool)) (map[string]*peers.PlacementClaim, bool) {
+	live, heals := make(map[string]*peers.PlacementClaim), false
+	for server, claim := range claims {
+		alive, diskless := member(server)
+		if claim == nil || claim.ID != "" && !diskless {
+			return nil, false
+		}
+		heals = heals || claim.Heals
+		if alive {
+			live[server] = claim
+		}
+	}
+	quorate := make(map[string]*peers.PlacementClaim)
+	for server, claim := range live {
+		if hasQuorum(systems[claim.ID], live) {
+			quorate[server] = claim
+		}
+	}
+	if len(quorate) > 0 {
+		return quorate, heals
+	}
+	return live, heals
+}
+
+// hasQuorum reports whether most voters of a system group are among the servers that claim its table.
+func hasQuorum(system host.Entry, claims map[string]*peers.PlacementClaim) bool {
+	margin := 0
+	for _, m := range system.Keyspace.Members {
+		switch claim := claims[m.Server]; {
+		case m.Learner:
+		case claim != nil && claim.ID == system.Cluster:
+			margin++
+		default:
+			margin--
+		}
+	}
+	return margin > 0
+}
+
+// hasLost reports whether this server heals, and a running server has the table that has beaten its own.
+func (m *Manager) hasLost() bool {
+	chosen := m.choice.chosen()
+	serves := func(s *peers.Member) bool {
+		return s.Alive() && s.Record != nil && s.Record.Placement != nil && s.Record.Placement.ID == chosen
+	}
+	return m.heals && m.choice.fenced.Load() && slices.ContainsFunc(m.cfg.Directory.View().Others(), serves)
+}
+
+// noteFloor records the floor of an entry of any placement table. The caller must hold c.mu.
+func (c *tableChoice) noteFloor(k *placement.Keyspace) {
+	if floor := k.CurrentFloor(); floor.Value > c.floors[k.Name].Value && !k.Shared && k.Name != host.System {
+		c.floors[k.Name] = floor
+	}
+}
+
+// isExceeded reports whether some entry has had a higher floor than e.
+func (m *Manager) isExceeded(e host.Entry) bool {
+	m.choice.mu.Lock()
+	defer m.choice.mu.Unlock()
+	return m.choice.floors[e.Keyspace.Name].Value > e.Keyspace.CurrentFloor().Value
+}
+
+// exceededFloors returns the floors that other tables have for the keyspaces of the chosen one, if they are higher.
+func (m *Manager) exceededFloors() map[string]placement.Floor {
+	m.choice.mu.Lock()
+	defer m.choice.mu.Unlock()
+	exceeded := make(map[string]placement.Floor)
+	for name, highest := range m.choice.floors {
+		if e, ok := m.entries.Load(name); ok && !e.Keyspace.Removed && e.Keyspace.CurrentFloor().Value < highest.Value {
+			exceeded[name] = highest
+		}
+	}
+	return exceeded
+}
+
+// raiseFloors makes the fencing tokens of the chosen table exceed those of all others. It reports whether
+// it must be called again.
+func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
+	h := m.host.Load()
+	if h == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
+	defer cancel()
+	for name, floor := range m.exceededFloors() {
+		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.Floors {
+			return true
+		}
+		e, err := h.StartEpoch(ctx, host.Spec{Name: name}, host.EpochRequest{Now: m.now(), Seen: floor, Rival: true})
+		if err != nil {
+			m.cfg.Logger.Debug("failed to raise the fencing tokens above those of another placement table; will retry", "keyspace", name, "err", err)
+			return true
+		}
+		m.Publish(e)
+	}
+	return false
+}
