@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -42,7 +43,7 @@ func (r *podRun) startReplica(name string, host *testnet.Host) *replica {
 	r.notef("%s starts at %v", p.id, host.IP())
 	cfg := node.Config{
 		Name: name, Cluster: "app", Authority: r.authority, Join: []string{seedsName + ":7950"},
-		BootstrapExpect: r.plan.Expect, StrongKeyspaces: []string{mainSpace},
+		BootstrapExpect: r.plan.Expect, SelfHeal: true, OnStrongLoss: p.onLoss, StrongKeyspaces: []string{mainSpace},
 		Network: host, Bind: host.Addr(7950), Fsync: func(*os.File) error { return nil },
 		Logger: slog.New(slog.NewTextHandler(replicaLog{p, &r.log}, nil)),
 	}
@@ -110,6 +111,14 @@ func (p *replica) lead(ctx context.Context, data client.Strong, token client.Fen
 		}
 		_ = wait.Sleep(ctx, writeInterval) // the loop checks ctx
 		p.host.AwaitCPU()
+	}
+}
+
+func (p *replica) onLoss(loss node.StrongLoss) {
+	p.notef("is told of a loss in %q: %s", loss.Keyspaces, loss.Cause)
+	covered := loss.Keyspaces == nil || slices.Contains(loss.Keyspaces, mainSpace)
+	if covered && p.running() {
+		p.run.history.Told(p.id, time.Now())
 	}
 }
 
