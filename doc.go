@@ -50,7 +50,8 @@
 //     then for each change.
 //   - [node.Node.UpdateMeta] publishes metadata, such as a port, to all members.
 //   - [client.Membership.Owns] and [client.Membership.Owners] assign keys to the live members, and
-//     [client.Membership.Changed] signals a new assignment. During a partition, each side has an
+//     [client.Membership.Changed] signals a new assignment. Set [client.MembershipOptions.Group],
+//     so that only the members that do the work own keys. During a partition, each side can have an
 //     owner for every key.
 //
 // # Elect a leader

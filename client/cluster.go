@@ -77,6 +77,11 @@ type Member struct {
 	Connection MemberConnection `json:"connection,omitempty" msgpack:",omitempty"`
 	// Via names the members that carry the traffic if Connection is not empty.
 	Via []string `json:"via,omitempty" msgpack:",omitempty"`
+
+	// Participation is how a node tells a [Membership] its own state: "joining", "taking part", "cut
+	// off" or "draining". It is empty for the other members, in the result of Cluster.Members, and
+	// if the node runs version 0.5 or earlier.
+	Participation string `json:"-" msgpack:",omitempty"`
 }
 
 // A MemberConnection says why a member's traffic passes through other members.

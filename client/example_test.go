@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -413,9 +414,12 @@ func ExampleNewMembership() {
 	if err := n.UpdateMeta(ctx, map[string]string{"port": "8080"}); err != nil {
 		log.Fatal(err)
 	}
-	members := client.NewMembership(n, &client.MembershipOptions{OnEvent: func(ev client.MemberEvent) {
-		fmt.Println(ev.Type, ev.Member.Name, ev.Member.Meta["port"])
-	}})
+	members := client.NewMembership(n, &client.MembershipOptions{
+		Group: "workers", // only the members that run this code, and are in contact with the cluster
+		OnEvent: func(ev client.MemberEvent) {
+			fmt.Println(ev.Type, ev.Member.Name, ev.Member.Meta["port"])
+		},
+	})
 	defer members.Close()
 	<-members.Changed() // after the first list, and after every change
 	fmt.Println("owns job-7:", members.Owns("job-7"))
@@ -448,17 +452,21 @@ func ExampleMap_Changed() {
 	defer stop()
 	routes := client.NewMap(ks, "routes/", nil)
 	defer routes.Close()
-	reconcile := func(routes *client.Map) {
-		fmt.Println("installing", routes.Len(), "routes")
+	install := func(wanted []client.Entry) { fmt.Println("installing", len(wanted), "routes") }
+	deleteAllExcept := func([]client.Entry) {
 		routes.Close() // ends the example
 	}
 
 	for {
 		select {
 		case <-routes.Changed():
-			reconcile(routes)
 		case <-routes.Done():
 			return
+		}
+		wanted := slices.Collect(routes.Range(""))
+		install(wanted)
+		if _, stale := routes.Stale(); !stale { // after reading the map, never before
+			deleteAllExcept(wanted)
 		}
 	}
 	// Output: installing 0 routes

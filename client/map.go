@@ -162,10 +162,16 @@ func (m *Map) Changed() <-chan struct{} { return m.changed }
 //
 //   - Its connection is lost. One that dies silently is noticed after three
 //     DialOptions.PingIntervals.
-//   - Its node has had no link to any peer for 30 seconds, or has restarted.
+//   - Its node has restarted, or is cut off. A node is cut off when no peer has answered for 3.5
+//     seconds, which is before it hides the peers' ephemeral keys. The map then stays stale until
+//     the node has been in contact again for 10 seconds, so that those keys can return.
 //   - The replica of a strong keyspace has had no leader for three seconds.
 //
-// A dialed node of version 0.4 or earlier does not report the last two.
+// Before you act on the absence of a key, read the map first and call Stale afterwards. In the
+// other order, the key could vanish between the two calls.
+//
+// A dialed node of version 0.5 reports that it is cut off only after 30 seconds without a link. One
+// of version 0.4 or earlier does not report the last two events.
 func (m *Map) Stale() (since time.Time, stale bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -31,7 +31,7 @@ type memberFeed struct {
 	polled  Member        // the name and incarnation of a polled node that was found ready
 }
 
-// next returns the next list, which may equal the previous one.
+// next implements memberSource.
 func (f *memberFeed) next(ctx context.Context) ([]Member, error) {
 	for {
 		if err := wait.Sleep(ctx, f.pause); err != nil {
@@ -47,6 +47,9 @@ func (f *memberFeed) next(ctx context.Context) ([]Member, error) {
 		}
 	}
 }
+
+// includes implements memberSource.
+func (*memberFeed) includes(*Member) bool { return true }
 
 // fetch makes one request, and sets f.pause. It returns no members if it has no new list.
 func (f *memberFeed) fetch(ctx context.Context) (members []Member, err error) {
@@ -111,7 +114,7 @@ func (m *Member) isLive() bool {
 
 func (m *Member) state() op.MemberState {
 	return op.MemberState{Name: m.Name, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Inc: m.Inc, Status: string(m.Status),
-		Roles: m.Roles, Meta: m.Meta, Self: m.Self, Stopped: m.Stopped}
+		Roles: m.Roles, Meta: m.Meta, Self: m.Self, Stopped: m.Stopped, Participation: m.Participation}
 }
 
 // updates reports whether the change from old to m is a MemberEventUpdate.

@@ -21,7 +21,7 @@ const (
 	// incarnation have changed.
 	MemberEventUpdate MemberEventType = "update"
 	// MemberEventLeave reports a member that has stopped, failed or left, or that
-	// MembershipOptions.Filter no longer accepts. Member.Status and Member.Stopped say which.
+	// MembershipOptions.Filter or Group no longer accepts. Member.Status and Member.Stopped say which.
 	MemberEventLeave MemberEventType = "leave"
 )
 
@@ -33,6 +33,18 @@ type MemberEvent struct {
 
 // MembershipOptions configure a [Membership]. A nil pointer and zero fields select the defaults.
 type MembershipOptions struct {
+	// Group, if set, restricts the membership to the members that take part in the work: those at
+	// which a Membership with the same Group is open, and whose node is not joining, cut off or
+	// draining. Such a node owns no key. Without a Group, every live member is an owner, even a
+	// plain agent, and a node that reaches no peer owns every key.
+	//
+	// The value names an eventual keyspace that has no other use. The membership holds a key in it,
+	// so the node must replicate it, and a Client needs permission to read and write it.
+	//
+	// An embedded node is draining from when the context of node.Run is done. To hand over the keys
+	// at any other time, Close the membership. A dialed node of version 0.5 notices that it is cut
+	// off only after 30 seconds.
+	Group string
 	// Filter, if set, restricts the membership to the members for which it returns true, such
 	// as those with a role. To agree on owners, all nodes must use the same filter.
 	Filter func(Member) bool
@@ -73,7 +85,13 @@ func NewMembership(c Cluster, o *MembershipOptions) *Membership {
 		done: make(chan struct{}), synced: make(chan struct{}), changed: make(chan struct{}, 1)}
 	go func() {
 		defer close(m.done)
-		m.follow(ctx, &memberFeed{cluster: c})
+		if m.opts.Group == "" {
+			m.follow(ctx, &memberFeed{cluster: c})
+			return
+		}
+		group := newGroupFeed(ctx, c, m.opts.Group)
+		defer group.close()
+		m.follow(ctx, group)
 	}()
 	return m
 }
@@ -101,6 +119,7 @@ func (m *Membership) snapshot() (live []Member, stale bool) {
 
 // Synced returns a channel that is closed when the membership has its first list. A starting
 // node provides one when it has its cluster's member list, or has found no peer for five seconds.
+// With [MembershipOptions.Group], it provides one only when it has joined its cluster.
 func (m *Membership) Synced() <-chan struct{} { return m.synced }
 
 // Changed returns a channel that receives a value after the first list, and whenever the results
@@ -110,7 +129,9 @@ func (m *Membership) Changed() <-chan struct{} { return m.changed }
 
 // Stale reports whether the membership lacks a current list from its node, and since when. That
 // is the case before the first list, while a dialed node is down or starting, and after Done.
-// A node that is cut off from its cluster is not stale: it reports the other members as failed.
+//
+// With [MembershipOptions.Group], the membership is also stale, and keeps its last list, while its
+// node is joining or cut off. Without a Group, such a node reports the other members as failed.
 func (m *Membership) Stale() (since time.Time, stale bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -129,8 +150,16 @@ func (m *Membership) Err() error {
 	return m.err
 }
 
+// A memberSource provides the successive member lists of a Membership.
+type memberSource interface {
+	// next returns the next list, which is sorted by name, and may equal the previous one.
+	next(context.Context) ([]Member, error)
+	// includes reports whether a live member of the latest list belongs to the Membership.
+	includes(*Member) bool
+}
+
 // follow applies the lists of feed until ctx is done or an error is permanent.
-func (m *Membership) follow(ctx context.Context, feed *memberFeed) {
+func (m *Membership) follow(ctx context.Context, feed memberSource) {
 	for {
 		all, err := feed.next(ctx)
 		switch {
@@ -138,7 +167,7 @@ func (m *Membership) follow(ctx context.Context, feed *memberFeed) {
 			m.markStale(ErrClosed)
 			return
 		case err == nil:
-			m.apply(all)
+			m.apply(all, feed)
 		case isOutage(err), errors.Is(err, context.DeadlineExceeded): // even an embedded node misses a deadline if its process is paused
 			m.markStale(nil)
 		default:
@@ -159,10 +188,11 @@ func (m *Membership) markStale(final error) {
 }
 
 // apply makes all, which is sorted by name, the current list, and reports the changes.
-func (m *Membership) apply(all []Member) {
+func (m *Membership) apply(all []Member, feed memberSource) {
 	var live []Member
 	for _, member := range all {
-		if member.isLive() && (m.opts.Filter == nil || m.opts.Filter(member)) {
+		included := member.isLive() && feed.includes(&member)
+		if included && (m.opts.Filter == nil || m.opts.Filter(member)) {
 			live = append(live, member)
 		}
 	}

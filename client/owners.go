@@ -12,7 +12,7 @@ import (
 // every version of meshkv, and a member that joins or leaves moves only its own share of the keys.
 //
 // Ownership is not mutual exclusion. Nodes learn of a change at different times, and during a
-// partition each side has an owner for every key. Work that must not run twice needs
+// partition each side can have an owner for every key. Work that must not run twice needs
 // [RunAsLeader] or a lock.
 func (m *Membership) Owners(key string, n int) []Member {
 	live, _ := m.snapshot()
@@ -30,7 +30,8 @@ func (m *Membership) Owners(key string, n int) []Member {
 
 // Owns reports whether this node is the first of the key's [Membership.Owners]. It reports false
 // while the membership is [Membership.Stale], because the other members take over the keys of a
-// node that is down.
+// node that is down. Set [MembershipOptions.Group], so that it also reports false while the node
+// is joining, cut off or draining.
 func (m *Membership) Owns(key string) bool {
 	live, stale := m.snapshot()
 	owns, best := false, uint64(0)

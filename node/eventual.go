@@ -114,6 +114,8 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Logger:         n.log,
 		Now:            cfg.now,
 		Dial:           n.forward.Client,
+		FailureTimeout: cfg.FailureTimeout,
+		SeedsListAll:   cfg.SelfHeal,
 		MembersApplied: n.incarnations.MembersApplied,
 		ServiceCatalog: func() knowledge.State { return n.services.State() },
 		OnOpen: func(r *replicas.Replica) {
@@ -155,6 +157,9 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 func (n *Node) memberChanged(ev peers.Event) {
 	n.topology.Invalidate()
 	if m, changed := ev.Verdict(); changed && !m.Self {
+		if m.Failed() {
+			n.replicas.Participant.Step() // it may be this node that is cut off
+		}
 		n.services.MemberChanged(replicas.ServiceMember(m))
 		if old := ev.Old; old != nil && (old.Alive() != m.Alive() || old.Inc != m.Inc) {
 			n.forward.Reset(m.Name)

@@ -20,16 +20,21 @@ func (n *Node) awaitMembers(ctx context.Context, digest string) ([]client.Member
 	timeout := time.NewTimer(op.MembersWait)
 	defer timeout.Stop()
 	for !n.stopping() {
+		var listChanged <-chan struct{}
+		stateChanged := n.replicas.Changed()
 		// Until it has synced, the node lists only some members, and would claim the others' keys.
-		var stateChanged, listChanged <-chan struct{} = n.replicas.Changed(), nil
 		synced := n.replicas.MemberList() != knowledge.NotSynced
 		if synced {
 			view := n.directory.View()
-			stateChanged, listChanged = nil, view.Outdated()
+			listChanged = view.Outdated()
+			state := n.replicas.Participant.Step().State // after the view, whose failures it may explain
 			listed := slices.DeleteFunc(slices.Clone(view.Monitored), awaitsRecord)
 			members := n.status.Describe(listed)
 			for i, m := range listed {
 				members[i].Stopped = m.Stopped || m.Alive() && announcedStop(m)
+				if m.Self {
+					members[i].Participation = string(state)
+				}
 			}
 			if op.MembersDigest(members, memberState) != digest {
 				return members, nil
@@ -63,7 +68,7 @@ func awaitsRecord(m *peers.Member) bool {
 // memberState must agree with its counterpart in package client, or else blocking queries never block.
 func memberState(m *client.Member) op.MemberState {
 	return op.MemberState{Name: m.Name, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Inc: m.Inc, Status: string(m.Status),
-		Roles: m.Roles, Meta: m.Meta, Self: m.Self, Stopped: m.Stopped}
+		Roles: m.Roles, Meta: m.Meta, Self: m.Self, Stopped: m.Stopped, Participation: m.Participation}
 }
 
 // UpdateMeta changes [Config.Meta] until the node stops. It sets the given keys, removes those

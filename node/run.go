@@ -47,6 +47,7 @@ func Run(ctx context.Context, cfg Config, f func(ctx context.Context, n *Node) e
 		case <-n.end.stopC:
 			cancel(fmt.Errorf("%w: the node has stopped", client.ErrClosed))
 		case <-running.Done():
+			n.replicas.Participant.Drain()
 		}
 	}()
 	err = f(running, n)

@@ -52,7 +52,7 @@ func (h applicationHold) Err() error { return h.router.ForApplication(h.Hold.Err
 // openServices builds the service catalog and the table of holds.
 func (n *Node) openServices() (err error) {
 	host := replicas.NewServiceHost(replicas.ServiceHostConfig{
-		Mesh: n.mesh, Links: n.links, Replicas: n.replicas, Directory: n.directory,
+		Mesh: n.mesh, Replicas: n.replicas, Directory: n.directory,
 	})
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)

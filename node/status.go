@@ -14,7 +14,8 @@ import (
 //
 // A node that has seeds, or remembers members from an earlier run, becomes ready when its
 // member list, its replicas and the service catalog have caught up with a peer. It stops
-// being ready after 30 s without a link, and keeps serving its stored data. A keyspace that
+// being ready after 30 s without a link, and keeps serving its stored data. With
+// [Config.SelfHeal], it stays ready while its seeds list only itself. A keyspace that
 // is created later does not affect readiness, because another member serves its reads until
 // its data has arrived. A server that has lost its Raft state is not ready until it votes
 // again. Nor is a node that has had to pause replication, because its disk is full or hung.
@@ -84,7 +85,6 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		Sealer:       n.sealer,
 		Drops:        &n.drops,
 		API:          n.API,
-		Draining:     n.end.draining.Load,
 		Now:          n.cfg.now,
 		Logger:       n.log,
 	})

@@ -78,7 +78,9 @@ func (c *nativeConn) watch(ctx context.Context, j *job, cr *credit) error {
 		if ev.Type == client.EventHeartbeat {
 			continue // the connection has its own pings
 		}
-		if ev.Type == client.EventSynced && reportsStale {
+		// The client must know that it is stale before it loses the keys of members that only seem failed.
+		mayMislead := ev.Type == client.EventSynced || ev.Reason == client.ReasonOwnerFailed
+		if mayMislead && reportsStale {
 			staleness.check()
 		}
 		if err := send(ev); err != nil {

@@ -352,6 +352,7 @@ func TestHandlesInEveryNodeState(t *testing.T) {
 				verify(ready)
 
 				c.Net.Isolate("new")
+				nodetest.Await(t, "the node is not ready", func() bool { return len(m.Node.NotReady()) > 0 })
 				verify(cutOff)
 
 				c.Net.Heal()

@@ -7,6 +7,9 @@ type Observation struct {
 	Members Members
 	// Sole is true if the node is its cluster's only member.
 	Sole bool
+	// Last is true if the node's seeds show that no other member is running. Unlike Sole, it is
+	// no evidence that the node has the cluster's history.
+	Last bool
 	// Filled is true if a mirror has received the state of its strong keyspace.
 	Filled bool
 	// Census counts the keyspace's other replicas. Its cost grows with the cluster, so a

@@ -194,7 +194,7 @@ func (r *Replica) state(now time.Time, o Observation) State {
 
 	// The replica has found no current peer, and has the data of all its linked peers.
 	c, d := o.Census(), now.Sub(r.exhaustedAt)
-	absent := len(c.Unlinked)+len(c.Failed) > 0
+	absent := !o.Last && len(c.Unlinked)+len(c.Failed) > 0
 	mayFindCurrent := absent || c.SeedPending
 	switch {
 	case c.Linked > 0 && mayFindCurrent && d < mergeGrace:

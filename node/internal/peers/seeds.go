@@ -81,6 +81,25 @@ func (s *Seeds) any(f func(mesh.SeedStatus) bool) bool {
 	return slices.ContainsFunc(s.mesh.Seeds(), func(seed mesh.SeedStatus) bool { return slices.Contains(s.addrs, seed.Addr) && f(seed) })
 }
 
+// PollOnlySelf makes the mesh resolve the seeds again soon. If their latest successful lookups
+// listed only this node, it returns when the oldest of them began, and otherwise the zero time.
+func (s *Seeds) PollOnlySelf() (oldest time.Time) {
+	if len(s.addrs) == 0 {
+		return time.Time{}
+	}
+	s.mesh.RefreshSeeds()
+	for _, seed := range s.mesh.Seeds() {
+		switch {
+		case !slices.Contains(s.addrs, seed.Addr):
+		case !seed.Self, seed.LookedUp.IsZero():
+			return time.Time{}
+		case oldest.IsZero(), seed.LookedUp.Before(oldest):
+			oldest = seed.LookedUp
+		}
+	}
+	return oldest
+}
+
 // Addrs returns the addresses of the seeds. The caller must not modify the result.
 func (s *Seeds) Addrs() []string { return s.addrs }
 

@@ -15,14 +15,13 @@ import (
 
 // A Table holds the peers to which a node has an established link. Lookups take no lock.
 type Table struct {
-	now         func() time.Time
-	drops       *report.Drops
-	peers       syncmap.Map[gossip.PeerID, *Peer]
-	everLinked  atomic.Bool
-	linkedSince atomic.Pointer[time.Time] // when a link was last added to an empty table
-	version     atomic.Uint64             // incremented after the result of facts has changed
-	changed     chan struct{}             // signaled when a link is added or removed; capacity 1
-	pacer       pacer                     // shared by the senders of all peers
+	now        func() time.Time
+	drops      *report.Drops
+	peers      syncmap.Map[gossip.PeerID, *Peer]
+	everLinked atomic.Bool
+	version    atomic.Uint64 // incremented after the result of facts has changed
+	changed    chan struct{} // signaled when a link is added or removed; capacity 1
+	pacer      pacer         // shared by the senders of all peers
 }
 
 // NewTable returns an empty table. The function now reads the node's wall clock, and
@@ -33,10 +32,6 @@ func NewTable(now func() time.Time, drops *report.Drops) *Table {
 
 // Add inserts p into the table.
 func (t *Table) Add(p *Peer) {
-	if t.peers.Size() == 0 {
-		now := time.Now()
-		t.linkedSince.Store(&now)
-	}
 	t.peers.Store(p.ID, p)
 	t.everLinked.Store(true)
 	t.noteChange()
@@ -71,9 +66,16 @@ func (t *Table) Len() int { return t.peers.Size() }
 // EverLinked reports whether the node has had a link since it started.
 func (t *Table) EverLinked() bool { return t.everLinked.Load() }
 
-// LinkedSince returns since when the node has always had at least one link. It requires
-// that the node has had a link.
-func (t *Table) LinkedSince() time.Time { return *t.linkedSince.Load() }
+// LastPong returns when a linked peer last answered a ping, and whether there is a link at all.
+func (t *Table) LastPong() (last time.Time, linked bool) {
+	for _, p := range t.peers.Range {
+		linked = true
+		if at := p.Link.LastPong(); at.After(last) {
+			last = at
+		}
+	}
+	return last, linked
+}
 
 // All returns the peers, sorted by ID.
 func (t *Table) All() []*Peer {

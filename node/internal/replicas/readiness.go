@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/participation"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -21,20 +22,21 @@ func (s *Set) NotReady() (reasons []string) {
 	s.view.mu.Lock()
 	defer s.view.mu.Unlock()
 	now := time.Now()
-	s.reassess(now)
+	obstacle := s.reassess(now).Obstacle
 	all := s.All()
-	isolatedFor, isolated := s.view.machine.Isolated(now)
-	switch state, neverLinked := s.view.node.load(), !s.cfg.Links.EverLinked(); {
-	case neverLinked && s.cfg.ReadyAlone && state == knowledge.CutOff:
-	case neverLinked && !s.cfg.Seeds.None():
+	switch obstacle {
+	case participation.Stopping:
+		return []string{"stopping"}
+	case participation.NoSeed:
 		return s.describeSeeds()
-	case state == knowledge.Synced:
-		if s.cfg.ServiceCatalog() == knowledge.NotSynced && !s.lacksSource(client.ServicesKeyspace) {
+	case participation.Isolated:
+		return append([]string{s.describeIsolation(now)}, s.readyAloneHint()...)
+	case participation.None:
+		synced := s.view.node.load() == knowledge.Synced // otherwise the node is ready because of ReadyAlone
+		if synced && s.cfg.ServiceCatalog() == knowledge.NotSynced && !s.lacksSource(client.ServicesKeyspace) {
 			reasons = append(reasons, "the service catalog is not yet synced")
 		}
-	case isolated:
-		return append([]string{s.describeIsolation(state, isolatedFor)}, s.readyAloneHint()...)
-	default:
+	case participation.Syncing:
 		for _, r := range all {
 			if r.State() == knowledge.NotSynced {
 				reasons = append(reasons, "keyspace "+r.ID.Name+": "+describeProgress(r.Keyspace.Bootstrap()))
@@ -99,14 +101,18 @@ func (s *Set) readyAloneHint() []string {
 	return []string{"a node that must be ready before the others start needs --ready-alone"}
 }
 
-// describeIsolation explains why a node that has had no link for the duration d is not ready.
-func (s *Set) describeIsolation(state knowledge.State, d time.Duration) string {
+// describeIsolation explains why a node that has no link is not ready. The caller holds s.view.mu.
+func (s *Set) describeIsolation(now time.Time) string {
+	var d time.Duration
+	if since, isolated := s.view.machine.Isolated(now); isolated { // the last link may have just closed
+		d = since
+	}
 	names, _ := s.cfg.Directory.Registered(holdings.Members)
 	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name == s.cfg.Name })
 	switch {
 	case len(names) == 0:
 		return "the link to the cluster was lost before this node had synced"
-	case state == knowledge.NotSynced:
+	case s.view.machine.State() == knowledge.NotSynced:
 		return "no member reached yet: " + health.List(names)
 	}
 	return fmt.Sprintf("cut off: this node has had no link to any known node (%s) for %s, so its data may be stale; start one of them or repair the network. %s",

@@ -133,8 +133,11 @@ func (w *replicaWatch) Next(ctx context.Context) (client.Event, error) {
 // StaleSince returns the time since which the watch may be missing changes.
 // client.WatchStaleSince calls it.
 func (w *replicaWatch) StaleSince() time.Time {
-	if since := w.set.StaleSince(); !since.IsZero() && w.replica.State() != knowledge.Synced {
-		return since
+	node := w.set.Participant.Step()
+	// A node that is still joining may have synced this replica already.
+	affected := node.Members == knowledge.CutOff || w.replica.State() != knowledge.Synced
+	if affected && !node.StaleSince.IsZero() {
+		return node.StaleSince
 	}
 	return client.WatchStaleSince(w.Watch)
 }

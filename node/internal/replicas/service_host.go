@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"slices"
 	"sync"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
@@ -18,23 +16,11 @@ import (
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
-const (
-	// maxUnanswered is how long the node counts as in contact with its cluster after a peer
-	// has answered its ping. Other incoming data is no evidence, because the node may be
-	// unable to send. The value is longer than the time between this node's pings on a link,
-	// and shorter than the time in which a node that is cut off declares a member failed.
-	maxUnanswered = 3500 * time.Millisecond
-	// settleTime is how long a node that has regained contact with its cluster distrusts its
-	// failure detector. After a partition heals, the other members return one by one.
-	settleTime = 10 * time.Second
-)
-
 var errNoContact = fmt.Errorf("%w: this node has not heard from its cluster yet, so it cannot tell which services exist", client.ErrJoining)
 
 // ServiceHostConfig holds the dependencies of a ServiceHost. All fields are required.
 type ServiceHostConfig struct {
 	Mesh      *mesh.Mesh
-	Links     *peers.Table
 	Replicas  *Set
 	Directory *peers.Directory
 }
@@ -46,8 +32,6 @@ type ServiceHost struct {
 	mu      sync.Mutex // protects the fields below
 	source  *Replica
 	wrapped *services.Replica // what Open returns for source
-	synced  time.Time         // when MemberList first returned Synced
-	cutOff  time.Time         // when MemberList last found the node out of contact
 }
 
 // NewServiceHost returns a ServiceHost.
@@ -174,28 +158,4 @@ func hostOf(addr string) string {
 
 // MemberList implements services.Cluster. It is stricter than [Set.MemberList], because the
 // catalog must notice the node's isolation before the failure detector blames other members.
-func (h *ServiceHost) MemberList() knowledge.State {
-	state, links, now := h.cfg.Replicas.MemberList(), h.cfg.Links, time.Now()
-	answered := func(p *peers.Peer) bool { return now.Sub(p.Link.LastPong()) < maxUnanswered }
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.synced.IsZero() {
-		if state != knowledge.Synced {
-			return state
-		}
-		h.synced = now // the peers have just told the node which members are alive
-	}
-	if !links.EverLinked() {
-		return state
-	}
-	if !slices.ContainsFunc(links.All(), answered) {
-		h.cutOff = now
-		return knowledge.CutOff
-	}
-	// A link can survive a partition that is long enough for members to count as failed.
-	regained := func(t time.Time) bool { return t.After(h.synced) && now.Sub(t) < settleTime }
-	if state != knowledge.Synced || regained(links.LinkedSince()) || regained(h.cutOff) {
-		return knowledge.CutOff
-	}
-	return knowledge.Synced
-}
+func (h *ServiceHost) MemberList() knowledge.State { return h.cfg.Replicas.Participant.Step().Members }

@@ -1,13 +1,13 @@
 package replicas
 
 import (
-	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/participation"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -27,8 +27,6 @@ type view struct {
 	seeking  atomic.Bool // see Set.Seeking
 	newcomer atomic.Bool // see Set.Newcomer
 
-	lostContact atomic.Pointer[time.Time] // when the node last had a link before it was cut off; nil until then
-
 	// These fields belong to Set.Tick.
 	seekingInRecord bool      // the node's directory record may say that it is seeking
 	unverifiedSince time.Time // since when the member list has been synced, but not verified
@@ -38,6 +36,7 @@ type view struct {
 	// acquired before Set.mu.
 	mu      iomutex.Mutex
 	machine knowledge.Node
+	last    bool // participation.Status.LastReplica, as of the last call of reassess
 }
 
 // Status returns the status of the named keyspace's replica, or the zero value if there is none.
@@ -53,15 +52,6 @@ func (s *Set) Status(name string) knowledge.Status {
 // which keyspaces exist and who replicates them. Once it is synced, a node that is not listed
 // as alive has failed or left. MemberList takes no lock.
 func (s *Set) MemberList() knowledge.State { return s.view.members.load() }
-
-// StaleSince returns since when the node may have missed writes, because it has just started or
-// was cut off. It returns the zero time while the node is synced, and takes no lock.
-func (s *Set) StaleSince() time.Time {
-	if s.view.node.load() == knowledge.Synced {
-		return time.Time{}
-	}
-	return *cmp.Or(s.view.lostContact.Load(), &s.cfg.Started)
-}
 
 // Reassess updates the status of the member list and of all replicas. It counts the members again
 // only if they have changed, and not at all while everything is synced and verified.
@@ -90,24 +80,23 @@ func (s *Set) Tick(ctx context.Context) {
 	s.warnUnverified(now)
 }
 
-// reassess steps all state machines. The caller holds s.view.mu.
-func (s *Set) reassess(now time.Time) {
+// reassess steps all state machines, and returns the node's status. The caller holds s.view.mu.
+func (s *Set) reassess(now time.Time) participation.Status {
 	v := &s.view
 	linked := s.cfg.Links.Len() > 0
 	sole := !linked && s.alone()
-	if v.machine.Step(now, linked || sole) {
-		if isolatedFor, _ := v.machine.Isolated(now); v.node.load() == knowledge.Synced {
-			v.lostContact.Store(new(now.Add(-isolatedFor)))
-		}
+	v.last = s.Participant.Step().LastReplica
+	unaccompanied := sole || v.last
+	if v.machine.Step(now, linked || unaccompanied) {
 		s.resetAll(v.machine.State())
 	}
 	// A synced node keeps assessing its replicas during a short isolation.
-	assess := linked || sole || v.machine.State() == knowledge.Synced
+	assess := linked || unaccompanied || v.machine.State() == knowledge.Synced
 
 	members := knowledge.Unreachable
 	if assess {
 		members = knowledge.Arriving
-		if s.MemberList() == knowledge.Synced || sole || s.cfg.MembersApplied() {
+		if s.MemberList() == knowledge.Synced || unaccompanied || s.cfg.MembersApplied() {
 			members = knowledge.Known
 		}
 	}
@@ -139,6 +128,7 @@ func (s *Set) reassess(now time.Time) {
 		v.machine.CaughtUp()
 		v.node.store(knowledge.Synced)
 	}
+	return s.Participant.Step()
 }
 
 // resetAll gives the node, the member list and every replica the same state.
@@ -185,6 +175,7 @@ func (s *Set) advance(now time.Time, r *Replica, members knowledge.Members, sole
 		},
 		Members: members,
 		Sole:    sole,
+		Last:    s.view.last,
 		Census:  func() knowledge.Census { return s.census(r, p.Peers) },
 	}
 	if system.IsMirror(r.ID.Name) && before.Copy != knowledge.Complete {

@@ -138,7 +138,7 @@ func (w *pendingWatch) StaleSince() time.Time {
 	if !set.MayLackKeyspaces() && (w.unsureSince.IsZero() || !set.Discover(w.target.name)) {
 		return time.Time{}
 	}
-	return cmp.Or(set.StaleSince(), w.unsureSince)
+	return cmp.Or(set.Participant.Step().StaleSince, w.unsureSince)
 }
 
 // Close implements client.Watch.

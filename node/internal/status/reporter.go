@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/participation"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/keyspace"
@@ -57,10 +58,9 @@ type Config struct {
 	Drops        *report.Drops
 
 	// API returns the server for clients, or nil if there is none.
-	API      func() *api.Server
-	Draining func() bool      // reports whether the node is shutting down or leaving
-	Now      func() time.Time // the node's wall clock
-	Logger   *slog.Logger
+	API    func() *api.Server
+	Now    func() time.Time // the node's wall clock
+	Logger *slog.Logger
 }
 
 // A Reporter describes the state of one node.
@@ -78,7 +78,7 @@ func New(cfg Config) *Reporter { return &Reporter{cfg: cfg} }
 
 // NotReady implements node.Node.NotReady.
 func (r *Reporter) NotReady() []string {
-	if r.cfg.Draining() {
+	if r.cfg.Replicas.Participant.Step().Obstacle == participation.Stopping {
 		return []string{"stopping"}
 	}
 	if reason := r.cfg.Strong.FencedReason(); reason != "" {
