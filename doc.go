@@ -4,7 +4,10 @@
 // an external database. A program either embeds a node (package [node]) or dials one (package
 // [client]). Both give it a [client.Cluster], so the rest of its code is the same.
 //
-//	cfg := node.Config{Cluster: "app", Authority: "/secret/authority.pem", Join: []string{"app-peers:7950"}, BootstrapExpect: 3}
+//	cfg := node.Config{
+//		Cluster: "app", Authority: "/secret/authority.pem", Join: []string{"app-peers:7950"},
+//		BootstrapExpect: 3, SelfHeal: true,
+//	}
 //	err := node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
 //		routes, err := n.Keyspace(ctx, "routes")
 //		if err != nil {
@@ -15,7 +18,10 @@
 //		for {
 //			select {
 //			case <-table.Changed():
-//				install(table.Range(""))
+//				wanted := slices.Collect(table.Range(""))
+//				if _, stale := table.Stale(); !stale { // a node that is cut off may lack keys
+//					replaceRoutes(wanted)
+//				}
 //			case <-ctx.Done():
 //				return nil
 //			}

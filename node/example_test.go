@@ -178,3 +178,23 @@ func ExampleNode_Backup() {
 	fmt.Println("keys restored:", report.Keys)
 	// Output: keys restored: 1
 }
+
+// Run one of several identical replicas without disks, which recover from any crash by themselves.
+func Example_replicas() {
+	cfg := node.Config{
+		Cluster:         "billing",                  // nodes of other applications are rejected
+		Authority:       "/secret/authority.pem",    // from "meshkv ca init"
+		Join:            []string{"app-peers:7950"}, // resolves to every replica, ready or not
+		BootstrapExpect: 3,
+		SelfHeal:        true,
+		OnStrongLoss: func(loss node.StrongLoss) {
+			log.Printf("strong writes may be lost: %s", loss.Cause)
+		},
+	}
+	err := node.Run(context.Background(), cfg, func(ctx context.Context, n *node.Node) error {
+		return n.WaitReady(ctx)
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+}

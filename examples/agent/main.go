@@ -1,5 +1,6 @@
 // Command agent is the skeleton of a monitoring daemon. Its identical replicas form a secured
-// cluster, divide a list of targets among themselves, and elect a leader that writes a report.
+// cluster, divide a list of targets among themselves, keep a route to each other, and elect a
+// leader that writes a report. They have no disks, and recover from any crash without an operator.
 //
 // Create a CA with "meshkv ca init", and start three or more replicas with CA_FILE set to its
 // authority.pem, and PEERS to NAME:7950, where the DNS name resolves to all of them.
@@ -26,29 +27,53 @@ type Target struct{ Addr string }
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	a := agent{monitor: func(targets []Target) { log.Println("monitoring", targets) }}
+	a := agent{
+		monitor: func(targets []Target) { log.Println("monitoring", targets) },
+		route:   func(addrs map[string]string) { log.Println("routes", addrs) },
+	}
 	if err := node.Run(ctx, config(os.Getenv("CA_FILE"), os.Getenv("PEERS")), a.run); err != nil {
 		log.Fatal(err)
 	}
 }
 
 func config(caFile string, peers ...string) node.Config {
-	return node.Config{Authority: caFile, Join: peers, BootstrapExpect: 3, StrongKeyspaces: []string{"reports"}, Logger: slog.Default()}
+	return node.Config{
+		Cluster:         "monitoring", // nodes of other applications are rejected
+		Authority:       caFile,
+		Join:            peers, // must list every running replica, ready or not
+		BootstrapExpect: 3,
+		SelfHeal:        true,
+		OnStrongLoss: func(loss node.StrongLoss) {
+			// The next leader writes the report again, so there is nothing else to repair.
+			slog.Warn("recent reports may be lost", "cause", loss.Cause)
+		},
+		StrongKeyspaces: []string{"reports"},
+		Logger:          slog.Default(),
+	}
 }
 
 type agent struct {
-	monitor func([]Target) // replaces the targets that this replica monitors
+	monitor func([]Target)                // replaces the targets that this replica monitors
+	route   func(addrs map[string]string) // replaces this replica's routes, which are by replica name
 }
 
 func (a agent) run(ctx context.Context, n *node.Node) error {
-	ks, ksErr := n.Keyspace(ctx, "targets")
+	targetSpace, targetsErr := n.Keyspace(ctx, "targets")
+	routeSpace, routesErr := n.Keyspace(ctx, "routes")
 	reports, reportsErr := n.Strong(ctx, "reports")
-	if err := errors.Join(ksErr, reportsErr); err != nil {
+	if err := errors.Join(targetsErr, routesErr, reportsErr); err != nil {
 		return err
 	}
-	targets := client.NewTyped[Target](ks, client.JSONCodec{}).Map("", nil)
+	// An ephemeral key vanishes when its node fails.
+	if _, err := routeSpace.Put(ctx, n.Name(), []byte(n.MeshAddr()), &client.PutOptions{Ephemeral: true}); err != nil {
+		return err
+	}
+	routes := client.NewMap(routeSpace, "", nil)
+	defer routes.Close()
+	targets := client.NewTyped[Target](targetSpace, client.JSONCodec{}).Map("", nil)
 	defer targets.Close()
-	members := client.NewMembership(n, nil)
+	// In a group, a replica that is joining, cut off or draining owns no target.
+	members := client.NewMembership(n, &client.MembershipOptions{Group: "monitors"})
 	defer members.Close()
 
 	leaderDone := make(chan error, 1)
@@ -71,17 +96,38 @@ func (a agent) run(ctx context.Context, n *node.Node) error {
 
 	for {
 		select {
+		case <-routes.Changed():
+			a.reconcileRoutes(routes)
 		case <-targets.Changed():
+			a.reconcileTargets(targets, members)
 		case <-members.Changed():
+			a.reconcileTargets(targets, members)
+		case <-members.Done():
+			return members.Err()
 		case err := <-leaderDone: // ctx is done, or the job has failed permanently
 			return err
 		}
-		var owned []Target
-		for target, err := range targets.Range("") {
-			if err == nil && members.Owns(target.Key) {
-				owned = append(owned, target.Value)
-			}
-		}
-		a.monitor(owned)
 	}
+}
+
+// reconcileRoutes keeps the old routes while the map is stale. A replica that is cut off sees all
+// others fail, and would otherwise delete every route.
+func (a agent) reconcileRoutes(routes *client.Map) {
+	addrs := make(map[string]string)
+	for entry := range routes.Range("") {
+		addrs[entry.Key] = string(entry.Value)
+	}
+	if _, stale := routes.Stale(); !stale { // after reading the map, never before
+		a.route(addrs)
+	}
+}
+
+func (a agent) reconcileTargets(targets *client.TypedMap[Target], members *client.Membership) {
+	var owned []Target
+	for target, err := range targets.Range("") {
+		if err == nil && members.Owns(target.Key) {
+			owned = append(owned, target.Value)
+		}
+	}
+	a.monitor(owned)
 }

@@ -20,9 +20,10 @@ const targetCount = 30
 
 // A replica is a running agent.
 type replica struct {
-	node  *node.Node
-	owned atomic.Pointer[[]Target]
-	stop  func() // like SIGTERM; waits for the exit
+	node   *node.Node
+	owned  atomic.Pointer[[]Target]
+	routes atomic.Int32 // how many it has installed
+	stop   func()       // like SIGTERM; waits for the exit
 }
 
 func start(t *testing.T, cfg node.Config) *replica {
@@ -36,7 +37,11 @@ func start(t *testing.T, cfg node.Config) *replica {
 		defer close(started)
 		err := node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
 			started <- n
-			return agent{monitor: func(targets []Target) { r.owned.Store(&targets) }}.run(ctx, n)
+			a := agent{
+				monitor: func(targets []Target) { r.owned.Store(&targets) },
+				route:   func(addrs map[string]string) { r.routes.Store(int32(len(addrs))) },
+			}
+			return a.run(ctx, n)
 		})
 		lastOnes := t.Context().Err() != nil && errors.Is(err, node.ErrHandover) // at the end, no replica is left to take over
 		if err != nil && !lastOnes {
@@ -49,8 +54,8 @@ func start(t *testing.T, cfg node.Config) *replica {
 	return r
 }
 
-// awaitHealthy waits until the replicas monitor each target exactly once, and one of them has
-// reported that. It returns the index of that leader.
+// awaitHealthy waits until the replicas monitor each target exactly once, have a route to each
+// other, and one of them has reported that. It returns the index of that leader.
 func awaitHealthy(t *testing.T, replicas ...*replica) int {
 	t.Helper()
 	reports, err := replicas[0].node.Strong(t.Context(), "reports")
@@ -70,7 +75,9 @@ func awaitHealthy(t *testing.T, replicas ...*replica) int {
 		report, err := reports.Get(t.Context(), "latest", nil)
 		name, counts, _ := strings.Cut(string(report.Value), ": ")
 		leader := slices.IndexFunc(replicas, func(r *replica) bool { return r.node.Name() == name })
-		if divided && leader >= 0 && counts == fmt.Sprintf("%d targets, %d agents", targetCount, len(replicas)) {
+		unrouted := slices.ContainsFunc(replicas, func(r *replica) bool { return int(r.routes.Load()) != len(replicas) })
+		reported := leader >= 0 && counts == fmt.Sprintf("%d targets, %d agents", targetCount, len(replicas))
+		if divided && reported && !unrouted {
 			return leader
 		}
 		if time.Now().After(deadline) {
@@ -107,6 +114,9 @@ func TestFailover(t *testing.T) {
 		t.Log("the leader is cut off")
 		c.Partition([]string{names[leader]})
 		awaitHealthy(t, without(leader)...)
+		if owned, routes := len(*all[leader].owned.Load()), all[leader].routes.Load(); owned != 0 || routes != 3 {
+			t.Errorf("it monitors %d targets and has %d routes, want 0 and 3", owned, routes)
+		}
 
 		t.Log("the partition heals")
 		c.Heal()
