@@ -66,6 +66,8 @@ func (r *podRun) apply(step operator.Step) {
 		r.net.Heal()
 	case operator.Lag:
 		r.seeds.SetLag(duration)
+	case operator.Latency:
+		r.net.SetDelay(testnet.Route{}, nodetest.Latency+duration)
 	case operator.Omit:
 		for _, p := range r.selected(step) {
 			r.history.PermitSplit()

@@ -1,6 +1,9 @@
 package operator
 
-import "math/rand/v2"
+import (
+	"math/rand/v2"
+	"slices"
+)
 
 // The pod events. Unless a comment says otherwise, the Target of an event that acts on pods is a bit
 // mask in which 1 is the oldest pod. Only Wait and Settle take time.
@@ -15,6 +18,7 @@ const (
 	Partition   Procedure = "partition" // cut the pods off from the others, and from future pods
 	Heal        Procedure = "heal"      // end the partition
 	Lag         Procedure = "lag"       // delay later changes of the seeds by Target milliseconds
+	Latency     Procedure = "latency"   // add Target milliseconds to the one-way delay between pods
 	Omit        Procedure = "omit"      // drop running pods from the seeds and from the scale, which permits a split
 	Wait        Procedure = "wait"      // let Target milliseconds pass
 	Settle      Procedure = "settle"    // end all faults, and check the guarantees, as at the end of a plan
@@ -40,13 +44,15 @@ var podEvents = []procedureSpec{
 	{name: Resume},
 	{name: Heal},
 	{name: Lag},
+	{name: Latency},
 	{name: Omit, options: []Option{Leader}},
 	{name: Wait},
 }
 
 const (
-	allPods = 1<<8 - 1 // a mask with room for pods that are still terminating
-	maxLag  = 10_000   // milliseconds
+	allPods    = 1<<8 - 1 // a mask with room for pods that are still terminating
+	maxLag     = 10_000   // milliseconds
+	maxLatency = 20       // milliseconds
 )
 
 // GeneratePods returns the pod plan for a seed. Only every fourth seed can omit running pods from the seeds.
@@ -63,6 +69,9 @@ func GeneratePods(seed uint64) Plan {
 		for len(d.reactions) > 0 && d.rng.IntN(3) > 0 {
 			d.addReaction()
 		}
+	}
+	if d.rng.IntN(3) == 0 {
+		d.plan.Steps = slices.Insert(d.plan.Steps, 0, Step{Procedure: Latency, Target: 1 + d.rng.IntN(maxLatency)})
 	}
 	return d.plan
 }
