@@ -129,16 +129,16 @@ func (p *replica) notReady() []string {
 	return []string{"the node has not started"}
 }
 
-// readKeys returns the keys that leaders have written, with a linearizable read.
-func (p *replica) readKeys(ctx context.Context) (map[string]bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+// readKeys returns the keys with a prefix, by a linearizable read.
+func (p *replica) readKeys(ctx context.Context, prefix string) (map[string]bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	data, err := p.node.Load().Strong(ctx, mainSpace)
 	if err != nil {
 		return nil, err
 	}
 	stored := make(map[string]bool)
-	for e, err := range data.List(ctx, podKeys, nil) {
+	for e, err := range data.List(ctx, prefix, nil) {
 		if err != nil {
 			return nil, err
 		}

@@ -27,7 +27,28 @@ type podSweep struct {
 
 // podSweeps are the pod plans that the gate runs.
 var podSweeps = map[string]podSweep{
-	"a rollout": {"secured servers=3 agents=0 expect=3 scale:4 wait:%d scale:3+oldest", []int{3000}, []int{0, 500, 3000}},
+	"a rollout":            {"secured servers=3 agents=0 expect=3 scale:4 wait:%d scale:3+oldest", []int{3000}, []int{0, 500, 3000}},
+	"two of three restart": {"open servers=3 agents=0 expect=3 crash:3 wait:%d restart", []int{0, 10000}, []int{0, 500, 2000, 5000, 10000, 30000}},
+	"two of three are replaced": {
+		"secured servers=3 agents=0 expect=3 lag:3000 crash:3+silent wait:%d reconcile+reuse",
+		[]int{2000}, []int{0, 2000, 10000, 30000},
+	},
+	"a paused leader outlives the others": {
+		"open servers=3 agents=0 expect=3 pause:0+leader wait:1000 delete:7 reconcile wait:%d resume",
+		[]int{10000}, []int{2000, 10000, 25000},
+	},
+	"one old pod returns": {
+		"open servers=3 agents=0 expect=3 partition:7 omit:7 reconcile wait:20000 crash:3+silent reconcile wait:%d heal",
+		[]int{0, 10000}, []int{0, 2000, 5000, 10000, 30000},
+	},
+	"all old pods return": {
+		"open servers=3 agents=0 expect=3 partition:7 omit:7 reconcile wait:%d heal",
+		[]int{20000}, []int{2000, 4000, 6000, 10000, 20000, 60000},
+	},
+	"all pods are deleted": {
+		"open servers=3 agents=0 expect=3 latency:20 delete:7 wait:%d reconcile",
+		[]int{3900, 4300, 4700}, []int{0, 2000, 3700, 3900, 4100, 4300, 4500, 4700, 5000, 5500, 8000},
+	},
 }
 
 func TestPodPlans(t *testing.T) {
@@ -145,7 +166,7 @@ func (r *podRun) settle() {
 	r.notef("healthy after %v", time.Since(lastEvent)-healthyTime)
 	for _, p := range r.pods {
 		start := time.Now()
-		stored, err := p.replica.readKeys(r.t.Context())
+		stored, err := p.replica.readKeys(r.t.Context(), podKeys)
 		if err != nil {
 			r.failf(operator.Unavailable, "read at %s: %v", p.replica.id, err)
 		}
@@ -162,6 +183,10 @@ func (r *podRun) checkHealth() *operator.Violation {
 		}
 		if reasons := p.replica.notReady(); len(reasons) > 0 {
 			return operator.Violationf(operator.NoRecovery, "%s is not ready: %q", p.replica.id, reasons)
+		}
+		// A pod that was cut off can still be ready before it has found the others.
+		if _, err := p.replica.readKeys(r.t.Context(), "unused/"); err != nil {
+			return operator.Violationf(operator.NoRecovery, "%s cannot read: %v", p.replica.id, err)
 		}
 	}
 	return r.history.CheckLeader(r.running(), time.Now().Add(-2*writeInterval))
