@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/placements"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
 	"github.com/meshkv/meshkv/storage"
@@ -84,31 +85,22 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Zone:     cfg.Zone,
 		Logger:   n.log,
 	})
-	n.watermarks = replicas.NewWatermarks(func(name string, pending bool) {
-		if r := n.replicas.Get(name); r != nil {
-			r.BehindWatermark.Store(pending)
-		}
-	})
+	placed := placements.Load(n.system.Strong, n.directory, &n.drops)
 	n.replicas = replicas.New(replicas.Config{
-		Name:       cfg.Name,
-		Zone:       cfg.Zone,
-		Keyspaces:  cfg.Keyspaces,
-		DataDir:    dataDir,
-		Started:    n.started,
-		ReadyAlone: cfg.ReadyAlone,
-		Env:        n.env,
-		System:     n.system,
-		Registry:   n.registry,
-		Directory:  n.directory,
-		Links:      n.links,
-		Topology:   n.topology,
-		Seeds:      n.seeds,
-		Strong: replicas.StrongKeyspaces{ // closures, because n.strong and n.mirrors do not exist yet
-			Exists:       func(name string) bool { return n.strong.Exists(name) },
-			Refresh:      func(name string) { n.strong.Refresh(name) },
-			RefreshAll:   func() { n.strong.Recall() },
-			MirrorSynced: func(ks *keyspace.Keyspace) bool { return n.mirrors.Synced(ks) },
-		},
+		Name:           cfg.Name,
+		Zone:           cfg.Zone,
+		Keyspaces:      cfg.Keyspaces,
+		DataDir:        dataDir,
+		Started:        n.started,
+		ReadyAlone:     cfg.ReadyAlone,
+		Env:            n.env,
+		System:         n.system,
+		Registry:       n.registry,
+		Directory:      n.directory,
+		Links:          n.links,
+		Topology:       n.topology,
+		Seeds:          n.seeds,
+		Placements:     placed,
 		Lifecycle:      replicas.Lifecycle{Draining: n.end.draining.Load, Stopping: n.end.stopC, Fail: n.end.cancel, Go: n.end.background.Go},
 		Drops:          &n.drops,
 		Logger:         n.log,
@@ -118,23 +110,15 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		SeedsListAll:   cfg.SelfHeal,
 		MembersApplied: n.incarnations.MembersApplied,
 		ServiceCatalog: func() knowledge.State { return n.services.State() },
-		OnOpen: func(r *replicas.Replica) {
-			n.watermarks.Renotify(r.ID.Name)
-			n.history.Review(r)
-		},
-		OnSettings: func(r *replicas.Replica) { n.history.Review(r) },
-		OnRemove: func(id holdings.ID, ks *keyspace.Keyspace) func(context.Context) error {
-			return n.removed.DropEventual(id, ks)
-		},
-		OnMove: func(id holdings.ID, ks *keyspace.Keyspace) func(context.Context) error {
-			return n.removed.SaveMoved(id, ks)
-		},
 	})
+	n.watermarks = replicas.NewWatermarks(n.replicas)
 	n.env.Inquire = n.replicas.Inquire
 	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Mesh: n.mesh})
 	n.upgraded = n.loadUpgradeMark()
+	n.newStrong(placed)
 	n.history = n.newHistory()
 	n.removed = n.newRemoved()
+	n.replicas.Subscribers.OnRemoval(n.removed)
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
 		Name:         cfg.Name,
 		Persistent:   n.writer != nil,
@@ -148,8 +132,6 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Now:          cfg.now,
 		Stopping:     n.end.stopC,
 	})
-	n.newStrong()
-	n.strong.Recall() // load the names of strong keyspaces, which Restore needs
 	return n.replicas.Restore(stored, n.mirrors.Resume)
 }
 

@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/history"
-	"github.com/meshkv/meshkv/node/internal/strongspace"
 )
 
 var _ client.PastReader = (*Node)(nil)
@@ -23,7 +22,7 @@ func (n *Node) newHistory() *history.Keeper {
 		Registry:        n.registry,
 		Directory:       n.directory,
 		Forwarder:       n.forward,
-		Strong:          func() *strongspace.Manager { return n.strong },
+		Strong:          n.strong,
 		Temporary:       n.cfg.TemporaryHistory,
 		Server:          n.cfg.Server,
 		StrongRetention: n.cfg.StrongHistory,

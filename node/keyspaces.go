@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -22,7 +23,7 @@ const maxAllowDrops = time.Hour
 func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 	infos := n.strong.Infos()
 	for i, info := range infos {
-		if mirror, ok := n.mirrors.Readable(info.Name); ok && info.SizeUnknown && n.mirrors.Synced(mirror) {
+		if mirror, ok := n.mirrors.Readable(info.Name); ok && info.SizeUnknown && replicas.MirrorSynced(mirror, n.directory.View()) {
 			size, _ := mirror.Info(ctx) // cannot fail, because it only reads memory
 			infos[i].Keys, infos[i].Cells, infos[i].Bytes, infos[i].SizeUnknown = size.Keys, size.Keys, size.Bytes, false
 		}

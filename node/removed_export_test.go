@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/removed"
 )
 
 // RemoveUpToDrop removes the first generation of an eventual keyspace. It calls f when the removal is on
@@ -50,5 +51,5 @@ func KnowsReservations(ctx context.Context, n *Node, generation, source string) 
 // BeginRelease does what a release of a reservation does before it frees the blocks of a pool.
 func BeginRelease(n *Node, keyspace, name string) error {
 	e, _ := n.strong.Entry(keyspace)
-	return n.removed.Reservations(keyspace, e.Keyspace.Gen).Release(name)
+	return removed.Reservations(n.registry, n.cfg.now)(keyspace, e.Keyspace.Gen).Release(name)
 }

@@ -11,7 +11,9 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/placements"
 	"github.com/meshkv/meshkv/node/internal/readreplica"
+	"github.com/meshkv/meshkv/node/internal/removed"
 	"github.com/meshkv/meshkv/node/internal/security"
 	"github.com/meshkv/meshkv/node/internal/strongadmin"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
@@ -20,7 +22,7 @@ import (
 
 // newStrong builds the components for strong keyspaces that must exist before the replicas
 // are restored from the store. newStrongServices builds the others.
-func (n *Node) newStrong() {
+func (n *Node) newStrong(placed *placements.Cache) {
 	n.strong = strongspace.New(strongspace.Config{
 		Name:      n.cfg.Name,
 		Implicit:  n.cfg.StrongKeyspaces,
@@ -31,10 +33,10 @@ func (n *Node) newStrong() {
 		Replicas:  n.replicas,
 		Links:     n.links,
 		Seeds:     n.seeds,
-		Drops:     &n.drops,
 		Logger:    n.log,
 
-		Reservations: n.removed.Reservations,
+		Placements:   placed,
+		Reservations: removed.Reservations(n.registry, n.cfg.now),
 		OnLoss:       n.cfg.reportLoss,
 	})
 	n.mirrors = readreplica.NewMirrors(readreplica.MirrorConfig{

@@ -31,7 +31,7 @@ func (k *Keeper) Call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 	switch {
 	case err != nil:
 		return client.Past{}, err
-	case p.start.Node != "" && p.start.Node != k.cfg.Name && (!fromPeer || k.cfg.Strong().Exists(c.Keyspace)):
+	case p.start.Node != "" && p.start.Node != k.cfg.Name && (!fromPeer || k.cfg.Strong.Exists(c.Keyspace)):
 		return k.ask(ctx, p.start.Node, c) // the cursor refers to that node's log
 	case fromPeer || p.start.Node != "":
 		err = k.read(ctx, c, p)

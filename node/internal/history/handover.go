@@ -204,7 +204,7 @@ func (k *Keeper) settled(ctx context.Context, l *undolog.Log) bool {
 		r := k.cfg.Replicas.Get(id.Name)
 		return r == nil || r.Complete() && r.State() == knowledge.Synced
 	}
-	r, _ := k.cfg.Strong().Replica(id.Name)
+	r, _ := k.cfg.Strong.Replica(id.Name)
 	if r == nil {
 		return true
 	}
@@ -335,7 +335,7 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 func (k *Keeper) successors(l *undolog.Log) (nodes []string) {
 	id, others := idOf(l), k.otherKeepers(l)
 	if isStrong(id) {
-		servers := k.cfg.Strong().Servers(id.Name)
+		servers := k.cfg.Strong.Servers(id.Name)
 		return slices.DeleteFunc(others, func(node string) bool { return !slices.Contains(servers, node) })
 	}
 	for _, c := range k.keepers(id.Name) {

@@ -37,7 +37,7 @@ type Config struct {
 	StrongRetention time.Duration // see node.Config.StrongHistory
 	NoSync          bool
 	Replicas        *replicas.Set
-	Strong          func() *strongspace.Manager // not called before Run or ReviewAll
+	Strong          *strongspace.Manager
 	Registry        *system.Registry
 	Directory       *peers.Directory
 	Forwarder       *forward.Forwarder
@@ -70,9 +70,10 @@ type Keeper struct {
 	consulScans consulScans
 }
 
-// New returns a Keeper. Review must be called for each stored replica before Run.
+// New returns a Keeper. It must be called before the replicas are restored.
 func New(cfg Config) *Keeper {
 	k := &Keeper{cfg: cfg, strongDue: make(chan struct{}, 1), orphaned: make(map[*undolog.Log]time.Time), heirs: newHeirs()}
+	cfg.Replicas.Subscribers.OnChange(k.Review)
 	dir := cfg.DataDir
 	if dir == "" {
 		if !cfg.Server && !cfg.Temporary {

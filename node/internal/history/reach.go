@@ -22,7 +22,7 @@ func (k *Keeper) Reaches() (all []client.HistoryReach) {
 		}
 		whole := r.Whole && !followsRemoval(id)
 		reach := client.HistoryReach{Keyspace: id.Name, Since: time.UnixMilli(r.Start.ToMs), Whole: whole, Evicted: r.Evicted, Gaps: len(r.Gaps), Bytes: r.Bytes}
-		if !isStrong(id) && k.cfg.Strong().Exists(id.Name) {
+		if !isStrong(id) && k.cfg.Strong.Exists(id.Name) {
 			reach.Keyspace += client.EventualSuffix
 		}
 		all = append(all, reach)

@@ -52,7 +52,7 @@ type reader struct {
 // keep the history.
 func (k *Keeper) read(ctx context.Context, c *client.Call, p *page) (err error) {
 	r := reader{page: p, call: c, query: undolog.Query{AtMs: p.start.AtMs, Prefix: c.Key}}
-	if k.cfg.Strong().Exists(c.Keyspace) {
+	if k.cfg.Strong.Exists(c.Keyspace) {
 		err = k.openStrong(ctx, &r)
 	} else {
 		err = k.openEventual(&r)

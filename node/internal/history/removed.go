@@ -50,7 +50,7 @@ func (k *Keeper) generationOf(id holdings.ID) system.Generation {
 	if !isStrong(id) {
 		return system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}
 	}
-	e, _ := k.cfg.Strong().Entry(id.Name)
+	e, _ := k.cfg.Strong.Entry(id.Name)
 	return system.Generation{Name: id.Name, Mode: client.ModeStrong, Number: (id.Gen - strongGeneration(e.Cluster, 0)) % strongGenerations}
 }
 

@@ -38,7 +38,7 @@ const (
 // keyspace. Its generation identifies the placement table and the keyspace's generation there, and
 // is beyond those of eventual keyspaces.
 func (k *Keeper) StrongID(name string) (id holdings.ID, exists bool) {
-	e, _ := k.cfg.Strong().Entry(name)
+	e, _ := k.cfg.Strong.Entry(name)
 	return strongID(e)
 }
 
@@ -85,7 +85,7 @@ func (k *Keeper) reviewStrong(ctx context.Context) {
 
 func (k *Keeper) reviewStrongOnce(ctx context.Context) {
 	followed := make(map[*undolog.Log]bool)
-	for name := range k.cfg.Strong().Entries() {
+	for name := range k.cfg.Strong.Entries() {
 		log, err := k.follow(ctx, name)
 		if followed[log] = true; err != nil && ctx.Err() == nil {
 			k.cfg.Logger.Debug("cannot record the history of a strong keyspace; will retry", "keyspace", name, "err", err)
@@ -101,7 +101,7 @@ func (k *Keeper) reviewStrongOnce(ctx context.Context) {
 		}
 		since := cmp.Or(k.orphaned[l], time.Now())
 		current, _ := k.StrongID(id.Name)
-		_, known := k.cfg.Strong().Entry(id.Name)
+		_, known := k.cfg.Strong.Entry(id.Name)
 		if obsolete := known && (id != current || l.Name() != k.logName(id)); obsolete || time.Since(since) > orphanPeriod {
 			l.Delete()
 		} else {
@@ -116,7 +116,7 @@ func (k *Keeper) reviewStrongOnce(ctx context.Context) {
 func (k *Keeper) follow(ctx context.Context, name string) (*undolog.Log, error) {
 	k.strongMu.Lock()
 	defer k.strongMu.Unlock()
-	r, entry := k.cfg.Strong().Replica(name)
+	r, entry := k.cfg.Strong.Replica(name)
 	id, exists := strongID(entry)
 	if !exists || k.store == nil {
 		return nil, nil
@@ -203,7 +203,7 @@ func (k *Keeper) record(log *undolog.Log, rev machine.Revision, changes []*machi
 // openStrong prepares r for a read of a strong keyspace.
 func (k *Keeper) openStrong(ctx context.Context, r *reader) error {
 	name := r.call.Keyspace
-	space, ok := k.cfg.Strong().Local(name)
+	space, ok := k.cfg.Strong.Local(name)
 	if !ok {
 		return fmt.Errorf("%w: server %s has no replica of keyspace %s", client.ErrUnavailable, k.cfg.Name, name)
 	}

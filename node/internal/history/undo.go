@@ -114,7 +114,7 @@ func (k *Keeper) reusesName(id holdings.ID) bool {
 	if !isStrong(id) {
 		return followsRemoval(id)
 	}
-	e, _ := k.cfg.Strong().Entry(id.Name)
+	e, _ := k.cfg.Strong.Entry(id.Name)
 	return e.Keyspace.Gen > 1
 }
 

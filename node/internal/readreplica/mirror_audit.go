@@ -18,7 +18,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
-	"github.com/meshkv/meshkv/node/internal/strongspace"
+	"github.com/meshkv/meshkv/node/internal/placements"
 )
 
 // A mirror (a read-only replica of a strong keyspace) identifies each change by its
@@ -61,7 +61,7 @@ func checksumsKey(name string) string { return name + "~checksums" + keyspace.Mi
 // resyncs returns how often the mirrors (read-only replicas) of a strong keyspace have
 // been rebuilt because they had diverged.
 func (m *Mirrors) resyncs(name string) (count uint64) {
-	values, _ := strongspace.Siblings(m.cfg.Published, resyncsKey(name)) // the key usually does not exist
+	values, _ := placements.Siblings(m.cfg.Published, resyncsKey(name)) // the key usually does not exist
 	for _, v := range values {
 		if n, err := strconv.ParseUint(string(v), 10, 64); err == nil {
 			count = max(count, n)

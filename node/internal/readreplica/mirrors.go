@@ -75,21 +75,6 @@ func (m *Mirrors) Readable(name string) (*keyspace.Keyspace, bool) {
 	return r.Keyspace, true
 }
 
-// Synced reports whether a mirror (a read-only replica) holds a complete state of its
-// strong keyspace. Normally, the mirror must have caught up with a position that the
-// Raft leader announced.
-//
-// If no voter is alive to announce a position, it is enough that the mirror has
-// received at least one change. An empty mirror never counts as synced then, because
-// its only source may have been another empty mirror.
-func (m *Mirrors) Synced(mirror *keyspace.Keyspace) bool {
-	p := mirror.MirrorPosition()
-	if !p.AsOf.IsZero() {
-		return true
-	}
-	return p.Seq > 0 && !m.cfg.Strong.HeldElsewhere(strings.TrimSuffix(mirror.Name(), keyspace.MirrorSuffix))
-}
-
 // Run opens, updates and releases the local mirrors as strong keyspaces and their
 // readers come and go. It returns when ctx is done.
 func (m *Mirrors) Run(ctx context.Context) {

@@ -46,30 +46,33 @@ func (k *Keeper) reserveLive(g system.Generation) (others []string, err error) {
 	return slices.DeleteFunc(k.members(), func(name string) bool { return !slices.Contains(members, name) }), nil
 }
 
-// Reservations implements strongspace.Config.Reservations.
-func (k *Keeper) Reservations(keyspace string, generation uint64) reservation.Source {
-	return &reservations{k, system.Generation{Name: keyspace, Mode: client.ModeStrong, Number: generation}}
+// Reservations returns the function for strongspace.Config.Reservations.
+func Reservations(registry *system.Registry, now func() time.Time) func(keyspace string, generation uint64) reservation.Source {
+	return func(keyspace string, generation uint64) reservation.Source {
+		return &reservations{registry, now, system.Generation{Name: keyspace, Mode: client.ModeStrong, Number: generation}}
+	}
 }
 
 // reservations are those that the predecessors of a strong keyspace have left.
 type reservations struct {
-	keeper   *Keeper
+	registry *system.Registry
+	now      func() time.Time
 	keyspace system.Generation
 }
 
 func (r *reservations) Remaining(kind reservation.Kind, name string) (remaining time.Duration) {
-	for _, t := range r.keeper.cfg.Registry.Reservations(r.keyspace, name) {
-		remaining = max(remaining, t.Until(kind, name).Sub(r.keeper.cfg.Now()))
+	for _, t := range r.registry.Reservations(r.keyspace, name) {
+		remaining = max(remaining, t.Until(kind, name).Sub(r.now()))
 	}
 	return remaining
 }
 
 func (r *reservations) Blocks(pool string) []reservation.Block {
-	return reservation.BlocksOf(r.keeper.cfg.Registry.Reservations(r.keyspace, pool), pool, r.keeper.cfg.Now())
+	return reservation.BlocksOf(r.registry.Reservations(r.keyspace, pool), pool, r.now())
 }
 
 func (r *reservations) Release(name string) error {
-	return r.keeper.cfg.Registry.ReleaseReservations(r.keyspace, name, maxReservation+2*maxRemovalTime)
+	return r.registry.ReleaseReservations(r.keyspace, name, maxReservation+2*maxRemovalTime)
 }
 
 // reserveLast reserves what the lease sessions held in the last state of a removed keyspace. Without a

@@ -69,13 +69,13 @@ func (s *Set) Missing(name string) bool {
 // exist. Registry and placement entries are processed asynchronously, so before it
 // returns false, Discover checks for entries that have arrived but are not processed yet.
 func (s *Set) Discover(name string) bool {
-	if s.Get(name) != nil || s.cfg.Strong.Exists(name) {
+	if s.Get(name) != nil || s.cfg.Placements.Exists(name) {
 		return true
 	}
-	s.cfg.Strong.Refresh(name)
+	s.cfg.Placements.Refresh(name)
 	s.refreshEntry(name)
 	_, exists := s.Life(name)
-	return exists || s.cfg.Strong.Exists(name)
+	return exists || s.cfg.Placements.Exists(name)
 }
 
 // AwaitDiscovery waits until this node knows whether the named keyspace exists.

@@ -181,8 +181,8 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace,
 	s.applySettings(now, r) // must happen before the replica accepts its first write
 	s.replicas.Store(name, r)
 	s.settled.Store(nil)
-	s.cfg.OnOpen(r)
-	r.SetShadowed(s.cfg.Strong.Exists(name)) // must follow replicas.Store, or a strong keyspace discovered in between would be missed
+	s.Subscribers.notifyChanged(r)
+	r.shadowed.Store(s.cfg.Placements.Exists(name)) // must follow replicas.Store, or a strong keyspace discovered in between would be missed
 	s.changes.notify()
 	if !holdings.IsSystem(name) {
 		s.log.Info("keyspace opened", "keyspace", name, "generation", e.ID.Gen, "joins", joins)
@@ -221,8 +221,8 @@ func (s *Set) dropReplica(e holdings.Drop) (awaitDrop func(context.Context) erro
 
 // drop closes ks, and starts to delete it from the store.
 func (s *Set) drop(id holdings.ID, ks *keyspace.Keyspace, removed bool) (awaitDrop func(context.Context) error) {
-	if removed && s.cfg.OnRemove != nil {
-		return s.cfg.OnRemove(id, ks)
+	if h := s.Subscribers.removal; removed && h != nil {
+		return h.DropEventual(id, ks)
 	}
 	return ks.Drop()
 }

@@ -306,8 +306,8 @@ func (s *Set) moveClaimed(ctx context.Context, name string, l holdings.Life) boo
 	now := s.cfg.Now()
 	s.apply(now, holdings.Recall{Name: name, Life: l}, nil)
 	moved := s.moveProvisional(now, holdings.Move{ID: r.ID, Later: l}, writers)
-	if s.cfg.OnMove != nil {
-		if save := s.cfg.OnMove(r.ID, r.Keyspace); save != nil {
+	if h := s.Subscribers.removal; h != nil {
+		if save := h.SaveMoved(r.ID, r.Keyspace); save != nil {
 			s.AwaitDropsInBackground([]func(context.Context) error{save})
 		}
 	}

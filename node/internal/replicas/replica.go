@@ -92,9 +92,6 @@ func (r *Replica) SetLeaving(leaving bool) {
 // this replica only as NAME~eventual.
 func (r *Replica) Shadowed() bool { return r.shadowed.Load() }
 
-// SetShadowed records whether a strong keyspace has the same name.
-func (r *Replica) SetShadowed(shadowed bool) { r.shadowed.Store(shadowed) }
-
 // Complete reports whether the replica has finished its initial sync, that is, received
 // the data that other replicas had when it was created. On a node that has never
 // reached its cluster, a replica serves reads even though it is not complete.

@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/placements"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -46,16 +47,16 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 	sys := system.Open(env, nil, now)
 	s.members.add("n")
 	seeds, status := peers.NewSeeds(peers.SeedsConfig{}), func() knowledge.Status { return s.Status(holdings.Members) }
+	directory := peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Seeds: seeds, Status: status, Links: links, Drops: counter})
 	s.Set = New(Config{
 		Name: "n", Keyspaces: []string{holdings.Every}, DataDir: dataDir, Started: now,
 		Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
-		Registry:  system.NewRegistry(sys.Registry, counter, mesh.LatestLevel),
-		Directory: peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Seeds: seeds, Status: status, Links: links, Drops: counter}),
-		Topology:  peers.NewTopology("n", ""),
-		Seeds:     seeds,
-		Strong:    StrongKeyspaces{Exists: func(string) bool { return false }},
-		Lifecycle: Lifecycle{Draining: func() bool { return false }, Fail: func(err error) { s.failure = err }, Go: background.Go},
-		OnOpen:    func(*Replica) {},
+		Registry:   system.NewRegistry(sys.Registry, counter, mesh.LatestLevel),
+		Directory:  directory,
+		Topology:   peers.NewTopology("n", ""),
+		Seeds:      seeds,
+		Placements: placements.Load(sys.Strong, directory, counter),
+		Lifecycle:  Lifecycle{Draining: func() bool { return false }, Fail: func(err error) { s.failure = err }, Go: background.Go},
 	})
 	if _, err := s.Restore(nil, nil); err != nil {
 		t.Fatal(err)

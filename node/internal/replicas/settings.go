@@ -94,9 +94,7 @@ func (s *Set) refreshSettings(id holdings.ID) {
 	defer s.mu.Unlock()
 	if r := s.Get(id.Name); r != nil && r.ID == id {
 		s.applySettings(s.cfg.Now(), r)
-		if s.cfg.OnSettings != nil {
-			s.cfg.OnSettings(r)
-		}
+		s.Subscribers.notifyChanged(r)
 	}
 }
 

@@ -109,7 +109,7 @@ func (s *Set) reassess(now time.Time) participation.Status {
 	switch {
 	case members != knowledge.Known, s.MemberList() == knowledge.Synced:
 	case systemSynced:
-		s.cfg.Strong.RefreshAll()
+		s.cfg.Placements.Recall()
 		s.applyRegistry()
 		v.members.store(knowledge.Synced)
 		s.changes.notify()
@@ -179,7 +179,7 @@ func (s *Set) advance(now time.Time, r *Replica, members knowledge.Members, sole
 		Census:  func() knowledge.Census { return s.census(r, p.Peers) },
 	}
 	if system.IsMirror(r.ID.Name) && before.Copy != knowledge.Complete {
-		o.Filled = (p.Matched || len(s.cfg.Directory.Holders(r.ID.Name)) == 0) && s.cfg.Strong.MirrorSynced(r.Keyspace)
+		o.Filled = (p.Matched || len(s.cfg.Directory.Holders(r.ID.Name)) == 0) && MirrorSynced(r.Keyspace, s.cfg.Directory.View())
 	}
 	r.machine.Step(now, o)
 	return s.publish(r, before)

@@ -29,17 +29,29 @@ type Watermark struct {
 
 // Watermarks holds the watermarks of the causally ordered keyspaces. It is safe for concurrent use.
 type Watermarks struct {
-	notify func(keyspace string, pending bool)
+	replicas *Set
 
-	mu    sync.Mutex // protects marks, and orders the calls of notify
+	mu    sync.Mutex // protects marks, and orders the calls of flag
 	marks map[string]Watermark
 }
 
-// NewWatermarks returns an empty set, which calls notify, with its lock held, whenever a
-// keyspace gains or loses its watermark. This lets the local replica keep that state in
-// an atomic flag, so that local reads need no lock.
-func NewWatermarks(notify func(keyspace string, pending bool)) *Watermarks {
-	return &Watermarks{notify: notify, marks: make(map[string]Watermark)}
+// NewWatermarks returns an empty set, which keeps [Replica.BehindWatermark] current in the given
+// replicas, so that local reads need no lock.
+func NewWatermarks(replicas *Set) *Watermarks {
+	w := &Watermarks{replicas: replicas, marks: make(map[string]Watermark)}
+	replicas.Subscribers.OnChange(func(r *Replica) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.flag(r.ID.Name, w.marks[r.ID.Name].Token != "")
+	})
+	return w
+}
+
+// flag tells the local replica of a keyspace whether there is a watermark. The caller holds w.mu.
+func (w *Watermarks) flag(keyspace string, pending bool) {
+	if r := w.replicas.Get(keyspace); r != nil {
+		r.BehindWatermark.Store(pending)
+	}
 }
 
 // Get returns the watermark of keyspace.
@@ -82,7 +94,7 @@ func (w *Watermarks) Advance(keyspace, peer string, after, seen client.Token) {
 		clear(w.marks)
 	}
 	w.marks[keyspace] = Watermark{Token: seen, Peer: peer}
-	w.notify(keyspace, true)
+	w.flag(keyspace, true)
 }
 
 // Clear removes the watermark of a keyspace, provided that the watermark still equals
@@ -95,13 +107,5 @@ func (w *Watermarks) Clear(keyspace string, token client.Token) {
 		return
 	}
 	delete(w.marks, keyspace)
-	w.notify(keyspace, false)
-}
-
-// Renotify calls the notify function with the current state of a keyspace. Call it when
-// a replica is opened, because the replica has missed earlier notifications.
-func (w *Watermarks) Renotify(keyspace string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.notify(keyspace, w.marks[keyspace].Token != "")
+	w.flag(keyspace, false)
 }

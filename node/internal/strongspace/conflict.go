@@ -10,10 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/puzpuzpuz/xsync/v4"
-
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/problem"
@@ -34,8 +31,6 @@ import (
 const (
 	// conflictInterval is how often the choice is reevaluated during a conflict.
 	conflictInterval = time.Second
-	// maxTables limits the size of tableChoice.systems.
-	maxTables = 8
 )
 
 // chooseTable decides which placement table the cluster uses if there are several. It
@@ -108,60 +103,21 @@ func supersededTables(claims map[string]*peers.PlacementClaim) map[string]bool {
 	return superseded
 }
 
-// tableChoice tracks which placement table a node uses, in case the cluster has
+// tableChoice holds the consequences of choosing a placement table, in case the cluster has
 // several. It is safe for concurrent use.
 type tableChoice struct {
-	id      atomic.Pointer[string] // ID of the chosen placement table; nil until the first entry or claim is seen
-	fenced  atomic.Bool            // this node is a server whose own placement table is not the chosen one
-	foreign atomic.Bool            // an entry of another placement table was seen since the last evictForeign
-	changed chan struct{}          // capacity 1; asks resolveConflicts to reevaluate the choice
+	fenced  atomic.Bool   // this node is a server whose own placement table is not the chosen one
+	changed chan struct{} // capacity 1; asks resolveConflicts to reevaluate the choice
 
-	mu      sync.Mutex                 // protects the fields below
-	systems map[string]host.Entry      // each placement table's entry for its own Raft group, by table ID
-	floors  map[string]placement.Floor // the highest floor in any placement table, by keyspace
-	ignored []string                   // servers with other placement tables, sorted
+	mu      sync.Mutex // protects ignored
+	ignored []string   // servers with other placement tables, sorted
 }
-
-// chosen returns the ID of the chosen placement table, or "".
-func (c *tableChoice) chosen() string {
-	if id := c.id.Load(); id != nil {
-		return *id
-	}
-	return ""
-}
-
-// admit records that e was seen, and reports whether it is from the chosen placement
-// table. A node that has not chosen yet chooses the table of e.
-func (c *tableChoice) admit(e host.Entry) bool {
-	c.id.CompareAndSwap(nil, &e.Cluster)
-	c.mu.Lock()
-	c.noteFloor(&e.Keyspace)
-	if e.Keyspace.Name == host.System {
-		if had, ok := c.systems[e.Cluster]; e.After(had) {
-			if !ok && len(c.systems) >= maxTables || c.systems == nil {
-				c.systems = make(map[string]host.Entry) // placement tables that still exist will publish their entry again
-			}
-			c.systems[e.Cluster] = e
-		}
-	}
-	c.mu.Unlock()
-	if e.Cluster != c.chosen() {
-		c.foreign.Store(true)
-		wait.Notify(c.changed)
-		return false
-	}
-	return true
-}
-
-// PlacementID returns the ID of the placement table that this node has chosen, or "" if
-// it knows none.
-func (m *Manager) PlacementID() string { return m.choice.chosen() }
 
 // NoteClaim is called with the placement table that a server advertises in the member
 // directory. It reevaluates which table this node uses, if the claim could change that
 // choice.
 func (m *Manager) NoteClaim(claim *peers.PlacementClaim) {
-	if claim != nil && claim.ID != "" && claim.ID != m.choice.chosen() {
+	if claim != nil && claim.ID != "" && claim.ID != m.PlacementID() {
 		wait.Notify(m.choice.changed)
 	}
 }
@@ -241,12 +197,12 @@ func (m *Manager) choose() (conflict bool) {
 		return s.Alive(), s.Record != nil && s.Record.Diskless
 	}
 	c.mu.Lock()
-	was := c.chosen()
-	contenders, heals := healingContenders(claims, c.systems, describe)
+	was, systems := m.PlacementID(), m.Systems()
+	contenders, heals := healingContenders(claims, systems, describe)
 	if !heals {
 		contenders = claims
 	}
-	id := cmp.Or(chooseTable(contenders, c.systems, superseded), was)
+	id := cmp.Or(chooseTable(contenders, systems, superseded), was)
 	c.ignored, conflict = nil, len(superseded) > 0 // a lost server may return at any time
 	for _, server := range slices.Sorted(maps.Keys(claims)) {
 		if claim := claims[server]; claim != nil && claim.ID != "" && claim.ID != id {
@@ -270,18 +226,8 @@ func (m *Manager) choose() (conflict bool) {
 
 // switchTable replaces the cached entries with those of another placement table.
 func (m *Manager) switchTable(id string) {
-	m.choice.id.Store(&id)
-	m.Recall() // load the new entries first, so that a keyspace in both placement tables never appears to be missing
-	for name := range m.Entries() {
-		m.entries.Compute(name, func(e host.Entry, ok bool) (host.Entry, xsync.ComputeOp) {
-			if ok && e.Cluster != id {
-				m.cfg.Directory.Unplace(name)
-				return e, xsync.DeleteOp
-			}
-			return e, xsync.CancelOp
-		})
-		m.updateShadow(name)
-		if r := m.cfg.Replicas.Get(keyspace.MirrorName(name)); r != nil && !m.Exists(name) {
+	for _, name := range m.Switch(id) {
+		if r := m.cfg.Replicas.Get(keyspace.MirrorName(name)); r != nil {
 			m.cfg.Replicas.ReleaseMirror(r)
 		}
 	}
@@ -304,6 +250,7 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 		if !again {
 			select {
 			case <-m.choice.changed:
+			case <-m.ForeignSeen():
 			case <-ctx.Done():
 				return
 			}
@@ -330,15 +277,16 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 		// The servers' claims and the placement entries arrive independently, so the
 		// choice of placement table may still change. Delete the entries of other
 		// tables only after the choice has been stable for conflictInterval.
-		id := m.choice.chosen()
-		if !again && !m.choice.foreign.Load() && (!m.IsServer() || len(m.exceededFloors()) == 0) {
+		id := m.PlacementID()
+		if !again && !m.SawForeign() && (!m.IsServer() || len(m.ExceededFloors()) == 0) {
 			continue
 		}
 		if wait.Sleep(ctx, conflictInterval) != nil {
 			return
 		}
-		m.choice.foreign.Store(false)
-		if again = m.choose() || again; m.choice.chosen() == id {
+		m.ResetForeign()
+		again = m.choose() || again
+		if m.PlacementID() == id {
 			m.evictForeign(ctx)
 			again = m.raiseFloors(ctx) || again
 		}
@@ -349,18 +297,18 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 // that nodes that join later do not see them. Only the servers of the chosen table do this.
 func (m *Manager) evictForeign(ctx context.Context) {
 	claim := m.Claim()
-	if claim == nil || claim.ID != m.choice.chosen() || m.cfg.Replicas.Status(holdings.Members).Evidence == knowledge.None {
+	if claim == nil || claim.ID != m.PlacementID() || m.cfg.Replicas.Status(holdings.Members).Evidence == knowledge.None {
 		return
 	}
-	for _, name := range m.publishedNames() {
-		if _, own := m.entries.Load(name); !own && m.readKey(name).foreign {
+	for _, name := range m.PublishedNames() {
+		if _, own := m.Entry(name); !own && m.ReadKey(name).Foreign {
 			if _, err := m.cfg.Published.Delete(ctx, name, nil); err != nil {
 				m.cfg.Logger.Debug("failed to delete an entry of another placement table", "keyspace", name, "err", err)
 			}
 		}
 	}
 	for name, e := range m.Entries() {
-		if p := m.readKey(name); p.foreign || p.newest.Revision == 0 {
+		if p := m.ReadKey(name); p.Foreign || p.Newest.Revision == 0 {
 			m.overwrite(e)
 		}
 	}

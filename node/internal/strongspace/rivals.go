@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
-	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
@@ -64,38 +63,11 @@ func hasQuorum(system host.Entry, claims map[string]*peers.PlacementClaim) bool 
 
 // hasLost reports whether this server heals, and a running server has the table that has beaten its own.
 func (m *Manager) hasLost() bool {
-	chosen := m.choice.chosen()
+	chosen := m.PlacementID()
 	serves := func(s *peers.Member) bool {
 		return s.Alive() && s.Record != nil && s.Record.Placement != nil && s.Record.Placement.ID == chosen
 	}
 	return m.heals && m.choice.fenced.Load() && slices.ContainsFunc(m.cfg.Directory.View().Others(), serves)
-}
-
-// noteFloor records the floor of an entry of any placement table. The caller must hold c.mu.
-func (c *tableChoice) noteFloor(k *placement.Keyspace) {
-	if floor := k.CurrentFloor(); floor.Value > c.floors[k.Name].Value && !k.Shared && k.Name != host.System {
-		c.floors[k.Name] = floor
-	}
-}
-
-// isExceeded reports whether some entry has had a higher floor than e.
-func (m *Manager) isExceeded(e host.Entry) bool {
-	m.choice.mu.Lock()
-	defer m.choice.mu.Unlock()
-	return m.choice.floors[e.Keyspace.Name].Value > e.Keyspace.CurrentFloor().Value
-}
-
-// exceededFloors returns the floors that other tables have for the keyspaces of the chosen one, if they are higher.
-func (m *Manager) exceededFloors() map[string]placement.Floor {
-	m.choice.mu.Lock()
-	defer m.choice.mu.Unlock()
-	exceeded := make(map[string]placement.Floor)
-	for name, highest := range m.choice.floors {
-		if e, ok := m.entries.Load(name); ok && !e.Keyspace.Removed && e.Keyspace.CurrentFloor().Value < highest.Value {
-			exceeded[name] = highest
-		}
-	}
-	return exceeded
 }
 
 // raiseFloors makes the fencing tokens of the chosen table exceed those of all others. It reports whether
@@ -107,7 +79,7 @@ func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
 	defer cancel()
-	for name, floor := range m.exceededFloors() {
+	for name, floor := range m.ExceededFloors() {
 		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.Floors {
 			return true
 		}

@@ -181,7 +181,7 @@ func (m *Manager) rejoin(ctx context.Context) {
 	if old == nil || m.open == nil {
 		return
 	}
-	m.cfg.Logger.Warn("discarding this server's strong keyspaces, because the cluster uses another placement table", "table", m.choice.chosen())
+	m.cfg.Logger.Warn("discarding this server's strong keyspaces, because the cluster uses another placement table", "table", m.PlacementID())
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if err := old.Close(ctx); err != nil {
