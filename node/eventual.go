@@ -10,7 +10,9 @@ import (
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/forward"
+	"github.com/meshkv/meshkv/node/internal/history"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/placements"
@@ -22,6 +24,9 @@ import (
 // openEventual builds the components that serve eventual keyspaces, and restores the
 // replicas from their stored states. The mesh must exist.
 //
+// Each component receives only components that exist already. The facts that several of them
+// share come first, and a component that must hear from an earlier one subscribes to it.
+//
 // The returned functions wait until obsolete replicas have been deleted from the store.
 // The caller must pass them to [replicas.Set.AwaitDropsInBackground].
 func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceState) (awaitDrops []func(context.Context) error, err error) {
@@ -30,52 +35,15 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 	n.links = peers.NewTable(cfg.now, &n.drops)
 	n.seeds = n.newSeeds()
 	n.topology = peers.NewTopology(cfg.Name, cfg.Zone)
-	n.incarnations = incarnation.New(incarnation.Config{
-		Name:        cfg.Name,
-		DataDir:     dataDir,
-		DataDirName: cmp.Or(cfg.dataDirName, cfg.Name),
-		RenewAfter:  cfg.RenewAfter,
-		Owners:      n.owners,
-		Drops:       &n.drops,
-		Logger:      n.log,
-		Now:         cfg.now,
-		Draining:    n.end.draining.Load,
-	})
-	n.incarnations.LoadOrigins()
-
-	n.env = &keyspace.Env{
-		Name:     cfg.Name,
-		Inc:      inc,
-		Self:     peers.PeerID(cfg.Name, inc),
-		Clock:    n.clock,
-		Owners:   n.owners,
-		Writer:   n.writer,
-		Syncer:   n.syncer,
-		Sync:     cfg.Durability == DurabilityFsync,
-		Doze:     keyspace.NewTickScheduler(tickInterval),
-		Waker:    n.links,
-		Linked:   n.links.LinkedTo,
-		Holders:  n.topology.Members,
-		Children: n.topology.Children,
-		Closed:   n.incarnations.NoteClosed,
-		Lost:     n.incarnations.NoteLost,
-		Rejected: n.incarnations.NoteRejected,
-		Now:      cfg.Now,
-		Logger:   n.log,
-	}
-	n.system = system.Open(n.env, stored, n.started)
+	index := replicas.NewIndex()
 	n.directory = peers.NewDirectory(peers.DirectoryConfig{
-		Name:     cfg.Name,
-		Seeds:    n.seeds,
-		Status:   func() knowledge.Status { return n.replicas.Status(holdings.Members) },
-		Keyspace: n.system.Members,
-		Links:    n.links,
-		Drops:    &n.drops,
-		Mesh:     n.mesh,
-		Self:     n.directoryRecord,
+		Name:   cfg.Name,
+		Seeds:  n.seeds,
+		Status: func() knowledge.Status { return index.Status(holdings.Members) },
+		Links:  n.links,
+		Drops:  &n.drops,
+		Mesh:   n.mesh,
 	})
-	n.registry = system.NewRegistry(n.system.Registry, &n.drops, n.directory.ClusterLevel)
-	n.env.Members, n.env.Level = n.directory.Acknowledgers, n.directory.KeyspaceLevel
 	n.forward = forward.New(forward.Config{
 		Name:     n.cfg.Name,
 		Dial:     n.mesh.DialAPI,
@@ -85,7 +53,36 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Zone:     cfg.Zone,
 		Logger:   n.log,
 	})
+	n.tokens = &replicas.Tokens{Name: cfg.Name, Index: index, Owners: n.owners, Dial: n.forward.Client}
+	notices := incarnation.NewNotices(n.owners, &n.drops, n.log)
+	memberSync := &incarnation.MemberSync{Owners: n.owners, Mesh: n.mesh, Directory: n.directory}
+	incarnation.LoadOrigins(dataDir, n.owners, n.log)
+
+	historyFiles := history.OpenFiles(history.FilesConfig{
+		DataDir:   dataDir,
+		Temporary: cfg.TemporaryHistory,
+		Server:    cfg.Server,
+		NoSync:    cfg.Fsync != nil,
+		Directory: n.directory,
+		Now:       cfg.now,
+		Logger:    n.log,
+	})
+	if !cfg.inMemory() {
+		n.writer = storage.NewWriter(n.store, &storage.WriterOptions{Gather: storeBatchDelay, BeforeCommit: historyFiles})
+		n.syncer = keyspace.NewSyncer(n.writer)
+	}
+	n.capacity = capacity.New(cfg.DataDir, n.pendingDiskBytes, cfg.MaxMemory)
+
+	n.env = newEnv(n, inc, notices)
+	n.system = system.Open(n.env, stored, n.started)
+	n.directory.Follow(n.system.Members)
+	n.directory.Describe(func(r *peers.Record) {
+		n.describe(r)
+		r.Seniority = historyFiles.Seniority()
+	})
+	n.registry = system.NewRegistry(n.system.Registry, &n.drops, n.directory.ClusterLevel)
 	placed := placements.Load(n.system.Strong, n.directory, &n.drops)
+
 	n.replicas = replicas.New(replicas.Config{
 		Name:           cfg.Name,
 		Zone:           cfg.Zone,
@@ -94,6 +91,8 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Started:        n.started,
 		ReadyAlone:     cfg.ReadyAlone,
 		Env:            n.env,
+		Index:          index,
+		Tokens:         n.tokens,
 		System:         n.system,
 		Registry:       n.registry,
 		Directory:      n.directory,
@@ -105,18 +104,31 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Drops:          &n.drops,
 		Logger:         n.log,
 		Now:            cfg.now,
-		Dial:           n.forward.Client,
 		FailureTimeout: cfg.FailureTimeout,
 		SeedsListAll:   cfg.SelfHeal,
-		MembersApplied: n.incarnations.MembersApplied,
-		ServiceCatalog: func() knowledge.State { return n.services.State() },
+		MembersApplied: memberSync.Applied,
 	})
 	n.watermarks = replicas.NewWatermarks(n.replicas)
-	n.env.Inquire = n.replicas.Inquire
-	n.incarnations.Attach(incarnation.Deps{Env: n.env, Replicas: n.replicas, Directory: n.directory, Links: n.links, Mesh: n.mesh})
+	n.incarnations = incarnation.New(incarnation.Config{
+		Name:        cfg.Name,
+		DataDir:     dataDir,
+		DataDirName: cmp.Or(cfg.dataDirName, cfg.Name),
+		RenewAfter:  cfg.RenewAfter,
+		Owners:      n.owners,
+		Notices:     notices,
+		MemberSync:  memberSync,
+		Env:         n.env,
+		Replicas:    n.replicas,
+		Directory:   n.directory,
+		Links:       n.links,
+		Mesh:        n.mesh,
+		Logger:      n.log,
+		Now:         cfg.now,
+		Draining:    n.end.draining.Load,
+	})
 	n.upgraded = n.loadUpgradeMark()
 	n.newStrong(placed)
-	n.history = n.newHistory()
+	n.history = n.newHistory(historyFiles)
 	n.removed = n.newRemoved()
 	n.replicas.Subscribers.OnRemoval(n.removed)
 	n.handoff = incarnation.NewHandoff(incarnation.HandoffConfig{
@@ -133,6 +145,33 @@ func (n *Node) openEventual(inc crdt.Inc, stored map[string]storage.KeyspaceStat
 		Stopping:     n.end.stopC,
 	})
 	return n.replicas.Restore(stored, n.mirrors.Resume)
+}
+
+// newEnv returns what all keyspaces of the node share.
+func newEnv(n *Node, inc crdt.Inc, notices *incarnation.Notices) *keyspace.Env {
+	return &keyspace.Env{
+		Name:     n.cfg.Name,
+		Inc:      inc,
+		Self:     peers.PeerID(n.cfg.Name, inc),
+		Clock:    n.clock,
+		Owners:   n.owners,
+		Writer:   n.writer,
+		Syncer:   n.syncer,
+		Sync:     n.cfg.Durability == DurabilityFsync,
+		Doze:     keyspace.NewTickScheduler(tickInterval),
+		Waker:    n.links,
+		Linked:   n.links.LinkedTo,
+		Holders:  n.topology.Members,
+		Children: n.topology.Children,
+		Members:  n.directory.Acknowledgers,
+		Level:    n.directory.KeyspaceLevel,
+		Inquire:  n.tokens.Inquire,
+		Closed:   notices.NoteClosed,
+		Lost:     notices.NoteLost,
+		Rejected: notices.NoteRejected,
+		Now:      n.cfg.Now,
+		Logger:   n.log,
+	}
 }
 
 // memberChanged passes a change of the member view to the components that react to it.
@@ -174,14 +213,11 @@ func (n *Node) newSealer() *incarnation.Sealer {
 	})
 }
 
-// directoryRecord returns what this node publishes about itself in the member directory.
-func (n *Node) directoryRecord() peers.Record {
-	r := peers.Record{Inc: n.Inc(), Addr: n.MeshAddr(), API: n.APIAddr(), Zone: n.cfg.Zone, Roles: n.cfg.Roles, Placement: n.strong.Claim(), Level: mesh.LatestLevel()}
-	r.Seniority, r.Seeking = n.history.Seniority(), n.replicas.Seeking()
-	r.Meta = n.services.NodeMeta()
+// describe fills in the fields of this node's directory record that belong to no component.
+func (n *Node) describe(r *peers.Record) {
+	r.Inc, r.Addr, r.API = n.Inc(), n.MeshAddr(), n.APIAddr()
+	r.Zone, r.Roles, r.Level = n.cfg.Zone, n.cfg.Roles, mesh.LatestLevel()
 	r.Stopping, r.Diskless = n.end.announced.Load(), n.cfg.inMemory() && n.cfg.replacedInRollout()
-	r.SetKeyspaces(n.replicas.Wishes())
-	return r
 }
 
 // Wake implements keyspace.Waker. It is part of the node's internal wiring, and

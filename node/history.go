@@ -14,16 +14,15 @@ import (
 var _ client.PastReader = (*Node)(nil)
 
 // newHistory returns the component that keeps the history of keyspaces.
-func (n *Node) newHistory() *history.Keeper {
-	cfg := history.Config{
+func (n *Node) newHistory(files *history.Files) *history.Keeper {
+	return history.New(history.Config{
+		Files:           files,
 		Name:            n.cfg.Name,
-		NoSync:          n.cfg.Fsync != nil,
 		Replicas:        n.replicas,
 		Registry:        n.registry,
 		Directory:       n.directory,
 		Forwarder:       n.forward,
 		Strong:          n.strong,
-		Temporary:       n.cfg.TemporaryHistory,
 		Server:          n.cfg.Server,
 		StrongRetention: n.cfg.StrongHistory,
 		CheckCapacity:   n.capacity.Check,
@@ -31,11 +30,7 @@ func (n *Node) newHistory() *history.Keeper {
 		Level:           n.upgraded.Level,
 		Now:             n.cfg.now,
 		Logger:          n.log,
-	}
-	if n.writer != nil {
-		cfg.DataDir = n.cfg.DataDir
-	}
-	return history.New(cfg)
+	})
 }
 
 // GetAt implements client.PastReader.

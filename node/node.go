@@ -62,6 +62,7 @@ type Node struct {
 	incarnations *incarnation.Manager
 	sealer       *incarnation.Sealer
 	handoff      *incarnation.Handoff
+	tokens       *replicas.Tokens
 	watermarks   *replicas.Watermarks
 	history      *history.Keeper
 	removed      *removed.Keeper
@@ -115,7 +116,7 @@ func (n *Node) APIAddr() string {
 
 // inDir returns the path of a file in the data directory, or "" if the node is in memory only.
 func (n *Node) inDir(file string) string {
-	if n.writer == nil {
+	if n.cfg.inMemory() {
 		return ""
 	}
 	return filepath.Join(n.cfg.DataDir, file)

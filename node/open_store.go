@@ -7,7 +7,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -16,11 +15,6 @@ import (
 // request for a durable acknowledgement, or a large batch ends the delay. Together with
 // the commit, it stays within the documented 100 ms.
 const storeBatchDelay = 80 * time.Millisecond
-
-// A historyBarrier lets the store's writer wait for the history, which is created after it.
-type historyBarrier struct{ n *Node }
-
-func (b historyBarrier) Barrier(needed func() bool) { b.n.history.Barrier(needed) }
 
 // openStore opens and loads the store. It salvages a damaged store if the peers can replace
 // what was lost.
@@ -39,8 +33,6 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 			var state storage.State
 			if state, err = store.Load(ctx); err == nil {
 				n.store = store
-				n.writer = storage.NewWriter(store, &storage.WriterOptions{Gather: storeBatchDelay, BeforeCommit: historyBarrier{n}})
-				n.syncer = keyspace.NewSyncer(n.writer)
 				return state, nil
 			}
 			store.Close()

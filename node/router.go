@@ -143,7 +143,7 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 		case c.Life == incarnation.AckRequest:
 			r.Document, err = n.handoff.Acknowledge(c.Keyspace)
 		default:
-			r.Document, err = n.replicas.Known(c.Keyspace, c.Life)
+			r.Document, err = n.tokens.Known(c.Keyspace, c.Life)
 		}
 	default:
 		return n.administerKeyspace(ctx, c, fromPeer)

@@ -8,6 +8,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/internal/services/hold"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/route"
 )
@@ -49,7 +50,7 @@ type applicationHold struct {
 
 func (h applicationHold) Err() error { return h.router.ForApplication(h.Hold.Err()) }
 
-// openServices builds the service catalog and the table of holds.
+// openServices builds the service catalog.
 func (n *Node) openServices() (err error) {
 	host := replicas.NewServiceHost(replicas.ServiceHostConfig{
 		Mesh: n.mesh, Replicas: n.replicas, Directory: n.directory,
@@ -78,7 +79,13 @@ func (n *Node) openServices() (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrDataDir, err)
 	}
-	n.holds = hold.NewTable(hold.Config{
+	n.directory.Describe(func(r *peers.Record) { r.Meta = n.services.NodeMeta() })
+	return nil
+}
+
+// newHolds returns the table of holds. The router must exist.
+func newHolds(n *Node) *hold.Table {
+	return hold.NewTable(hold.Config{
 		Node:     n.cfg.Name,
 		Services: n.services,
 		Cluster:  n,
@@ -89,5 +96,4 @@ func (n *Node) openServices() (err error) {
 		Quiet:      n.cfg.QuietHolds,
 		Logger:     n.log,
 	})
-	return nil
 }

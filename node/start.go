@@ -21,7 +21,6 @@ import (
 	"github.com/meshkv/meshkv/internal/startup"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
-	"github.com/meshkv/meshkv/node/internal/capacity"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/node/internal/security"
@@ -179,7 +178,6 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	if host, _ := os.Hostname(); !named && cfg.Name != shortname.Of(host) {
 		n.log.Info("using the node name stored in the data directory instead of the host name", "host", host)
 	}
-	n.capacity = capacity.New(cfg.DataDir, n.pendingDiskBytes, cfg.MaxMemory)
 	if plan.Method == security.MethodEnroll {
 		n.serve.listener.SetActivity("waiting for a server to enroll it")
 	}
@@ -210,6 +208,7 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	opened = append(opened, n.services)
 	n.status = n.newStatusReporter()
 	n.router = n.newRouter()
+	n.holds = newHolds(n)
 	n.eraser = n.newEraser()
 	if err := n.buildAPIServers(); err != nil {
 		return nil, err

@@ -6,12 +6,10 @@ package history
 import (
 	"context"
 	"log/slog"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/base/wait"
@@ -19,23 +17,17 @@ import (
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
-	"github.com/meshkv/meshkv/node/internal/scratch"
 	"github.com/meshkv/meshkv/node/internal/strongspace"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-const logDir = "history"
-
 // Config holds the dependencies of a [Keeper].
 type Config struct {
-	Name      string
-	DataDir   string // empty if the node stores nothing on disk
-	Temporary bool   // see node.Config.TemporaryHistory
-	// Server is true if the node can have strong keyspaces. Without a directory, it keeps their
-	// history in a temporary one, like their Raft logs.
+	Name  string
+	Files *Files
+	// Server is true if the node can have strong keyspaces.
 	Server          bool
 	StrongRetention time.Duration // see node.Config.StrongHistory
-	NoSync          bool
 	Replicas        *replicas.Set
 	Strong          *strongspace.Manager
 	Registry        *system.Registry
@@ -53,10 +45,9 @@ type Config struct {
 // A Keeper keeps the history of the keyspaces for which this node is responsible. It is safe for
 // concurrent use.
 type Keeper struct {
-	cfg       Config
-	store     *undolog.Store // nil if the node keeps no history
-	tempDir   *scratch.Dir   // removed when Run returns
-	seniority int64
+	*Files
+
+	cfg Config
 
 	mu iomutex.Mutex // serializes the reviews of eventual keyspaces
 
@@ -72,54 +63,10 @@ type Keeper struct {
 
 // New returns a Keeper. It must be called before the replicas are restored.
 func New(cfg Config) *Keeper {
-	k := &Keeper{cfg: cfg, strongDue: make(chan struct{}, 1), orphaned: make(map[*undolog.Log]time.Time), heirs: newHeirs()}
+	k := &Keeper{Files: cfg.Files, cfg: cfg, strongDue: make(chan struct{}, 1), orphaned: make(map[*undolog.Log]time.Time), heirs: newHeirs()}
 	cfg.Replicas.Subscribers.OnChange(k.Review)
-	dir := cfg.DataDir
-	if dir == "" {
-		if !cfg.Server && !cfg.Temporary {
-			return k
-		}
-		var err error
-		if k.tempDir, err = scratch.New("history", cfg.Logger); err != nil {
-			cfg.Logger.Warn("cannot create a temporary directory, so this node keeps no history of keyspaces", "err", err)
-			return k
-		}
-		dir = k.tempDir.Path()
-	}
-	if cfg.DataDir != "" || cfg.Temporary {
-		k.seniority = loadSeniority(&cfg, dir)
-	}
-	k.store = undolog.NewStore(undolog.Options{
-		Dir: filepath.Join(dir, logDir), Now: cfg.Now, NoSync: cfg.NoSync || cfg.DataDir == "", Logger: cfg.Logger,
-		Space:       func() (free, size int64) { return durable.Space(dir) },
-		AbsentSince: k.absentSince,
-	})
 	return k
 }
-
-// absentSince implements undolog.Options.AbsentSince.
-func (k *Keeper) absentSince(node string) time.Time {
-	const (
-		detectionTime = 15 * time.Second // from a failure until the mesh reports it
-		catchUpTime   = time.Minute      // from a member's return until its writes have arrived
-	)
-	m := k.cfg.Directory.View().Member(node)
-	since := m.Since
-	switch {
-	case node == "":
-		return time.Time{}
-	case !m.Alive():
-	case m.PreviousSince.IsZero() || time.Since(m.Since) > catchUpTime:
-		return time.Time{}
-	default:
-		since = m.PreviousSince
-	}
-	return k.cfg.Now().Add(-time.Since(since) - detectionTime)
-}
-
-// Seniority returns when the node first started with its disk, in Unix milliseconds, or 0 if it
-// keeps no history of eventual keyspaces.
-func (k *Keeper) Seniority() int64 { return k.seniority }
 
 // Run writes the history until ctx is done. The replicas must have stopped changing by then.
 func (k *Keeper) Run(ctx context.Context) {
@@ -131,18 +78,8 @@ func (k *Keeper) Run(ctx context.Context) {
 	wg.Go(func() { k.inherit(ctx) })
 	k.store.Run(ctx)
 	wg.Wait()
-	k.store.Close()
-	if k.tempDir == nil {
-		return
-	}
-	if err := k.tempDir.Remove(); err != nil {
-		k.cfg.Logger.Warn("failed to remove a temporary directory", "err", err)
-	}
+	k.close()
 }
-
-// Barrier must be called before the changes of eventual keyspaces are committed; see
-// [undolog.Store.Barrier].
-func (k *Keeper) Barrier(needed func() bool) { k.store.Barrier(needed) }
 
 // ReviewAll starts and stops keeping histories, as the keyspaces, their settings and the members
 // change. It must be called periodically, and does no I/O.

@@ -23,7 +23,7 @@ const (
 
 // loadSeniority returns the time of the node's first start with dir. The file is not synced: a node
 // that loses it merely ranks as a new one.
-func loadSeniority(cfg *Config, dir string) int64 {
+func loadSeniority(cfg *FilesConfig, dir string) int64 {
 	path := filepath.Join(dir, seniorityFile)
 	text, _ := os.ReadFile(path)
 	seniority, _ := strconv.ParseInt(string(text), 10, 64)

@@ -51,15 +51,15 @@ const (
 // of its writes.
 func (m *Manager) neededClockRepair() clockRepair {
 	now := m.cfg.Now()
-	if peers.Postdated(m.deps.Env.Writing().BirthMs(), now) && m.deps.Links.Len() == 0 {
-		peerIsAhead := slices.ContainsFunc(m.deps.Directory.View().Monitored, func(peer *peers.Member) bool {
+	if peers.Postdated(m.cfg.Env.Writing().BirthMs(), now) && m.cfg.Links.Len() == 0 {
+		peerIsAhead := slices.ContainsFunc(m.cfg.Directory.View().Monitored, func(peer *peers.Member) bool {
 			return !peer.Self && peers.Postdated(peer.Inc.BirthMs(), now)
 		})
 		if !peerIsAhead && !peers.Postdated(m.next(now).BirthMs(), now) {
 			return repairIncarnation
 		}
 	}
-	if peers.Postdated(m.deps.Env.Clock.Last().WallMs(), now) && m.peersAgreeWithClock() {
+	if peers.Postdated(m.cfg.Env.Clock.Last().WallMs(), now) && m.peersAgreeWithClock() {
 		return repairHLC
 	}
 	return repairNothing
@@ -68,7 +68,7 @@ func (m *Manager) neededClockRepair() clockRepair {
 // peersAgreeWithClock reports whether the median clock of the linked peers is close to this node's.
 func (m *Manager) peersAgreeWithClock() bool {
 	offsets := make(map[gossip.PeerID]time.Duration)
-	for _, l := range m.deps.Replicas.Get(holdings.Members).Keyspace.Links() {
+	for _, l := range m.cfg.Replicas.Get(holdings.Members).Keyspace.Links() {
 		if l.Heard {
 			offsets[l.Peer] = l.ClockOffset
 		}

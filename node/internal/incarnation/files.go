@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/failpoint"
 	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/report"
 )
 
@@ -76,11 +78,11 @@ func (m *Manager) SupersedePrevious() error {
 	if err != nil {
 		m.log.Warn("cannot read this node's previous writer ID (incarnation) from the data directory. Ephemeral keys from before the restart stay hidden, but will be deleted later than usual", "err", err)
 	}
-	if name == m.cfg.Name && previous != 0 && previous != m.deps.Env.Inc {
+	if name == m.cfg.Name && previous != 0 && previous != m.cfg.Env.Inc {
 		m.Close(m.cfg.Now(), previous, m.cfg.Name)
 	}
 	failpoint.Hit("node.incarnation.before-write")
-	err = m.persist(m.deps.Env.Inc)
+	err = m.persist(m.cfg.Env.Inc)
 	failpoint.Hit("node.incarnation.after-write")
 	m.SaveOrigins()
 	return err
@@ -88,20 +90,19 @@ func (m *Manager) SupersedePrevious() error {
 
 // LoadOrigins loads from disk the node name of each incarnation (writer ID) that was
 // known before the restart. Reads need these names to report which node wrote a value,
-// and the member list only has the current incarnations. LoadOrigins may be called
-// before Attach.
-func (m *Manager) LoadOrigins() {
-	if m.cfg.DataDir == "" {
+// and the member list only has the current incarnations. An empty dir has none.
+func LoadOrigins(dir string, owners *keyspace.Owners, log *slog.Logger) {
+	if dir == "" {
 		return
 	}
-	b, err := os.ReadFile(filepath.Join(m.cfg.DataDir, originsFile))
+	b, err := os.ReadFile(filepath.Join(dir, originsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		m.log.Warn("cannot read the file that maps writer IDs to node names; reads may not report which node wrote an older value", "err", err)
+		log.Warn("cannot read the file that maps writer IDs to node names; reads may not report which node wrote an older value", "err", err)
 	}
 	for line := range strings.Lines(string(b)) {
 		hex, name, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if inc, err := strconv.ParseUint(hex, 16, 64); err == nil && name != "" {
-			m.cfg.Owners.Remember(crdt.Inc(inc), name)
+			owners.Remember(crdt.Inc(inc), name)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 	var tick <-chan time.Time // nil while no event is deferred
 	var seen *peers.View
 	for {
-		view := m.deps.Directory.View()
+		view := m.cfg.Directory.View()
 		for ev := range view.ChangesSince(seen) {
 			if member, changed := ev.Verdict(); changed {
 				apply(member)
@@ -85,16 +85,6 @@ func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 	}
 }
 
-// MembersApplied reports whether this node has received a peer's member list, and the replicas
-// no longer count any live member in it as failed. Until then, they hide the ephemeral keys of
-// such a member.
-func (m *Manager) MembersApplied() bool {
-	hidden := func(member *peers.Member) bool {
-		return member.Alive() && m.cfg.Owners.Get(member.Inc).State == crdt.OwnerFailed
-	}
-	return m.deps.Mesh.MembersSynced() && !slices.ContainsFunc(m.deps.Directory.View().Others(), hidden) && !m.observing.Load()
-}
-
 // laterIncarnation reports whether the event of a member seems stale, because that member is alive under
 // a later incarnation (writer ID). An event that has been deferred before stays stale until that one is closed.
 func (m *Manager) laterIncarnation(member *peers.Member, deferred bool) (later crdt.Inc, stale bool) {
@@ -116,8 +106,8 @@ func (m *Manager) observe(member *peers.Member) {
 	if member.Self {
 		return // this node's own state does not depend on what other nodes report
 	}
-	m.observing.Store(true)
-	defer m.observing.Store(false)
+	m.cfg.MemberSync.observing.Store(true)
+	defer m.cfg.MemberSync.observing.Store(false)
 	now := m.cfg.Now()
 	if inc == 0 {
 		m.observeUnidentified(now, member)
@@ -175,7 +165,7 @@ func (m *Manager) setState(now time.Time, inc crdt.Inc, o keyspace.Owner) {
 
 func (m *Manager) notifyReplicas(now time.Time, changed ...crdt.Inc) {
 	for _, inc := range changed {
-		for _, ks := range m.deps.Replicas.Keyspaces() {
+		for _, ks := range m.cfg.Replicas.Keyspaces() {
 			ks.OwnerChanged(now, inc)
 		}
 	}
@@ -195,7 +185,7 @@ func (m *Manager) noteRenewal(member *peers.Member) {
 // write again.
 func (m *Manager) Close(now time.Time, inc crdt.Inc, name string) {
 	m.cfg.Owners.Set(inc, keyspace.Owner{Name: name, State: crdt.OwnerClosed})
-	for _, ks := range m.deps.Replicas.Keyspaces() {
+	for _, ks := range m.cfg.Replicas.Keyspaces() {
 		ks.CloseInc(now, inc)
 	}
 }
@@ -205,36 +195,19 @@ func (m *Manager) Close(now time.Time, inc crdt.Inc, name string) {
 // they ended before this process started.
 func (m *Manager) CloseNode(name string) {
 	now := m.cfg.Now()
-	for _, inc := range slices.Concat(m.cfg.Owners.Named(name), m.deps.Directory.View().Member(name).Incarnations()) {
+	for _, inc := range slices.Concat(m.cfg.Owners.Named(name), m.cfg.Directory.View().Member(name).Incarnations()) {
 		if m.cfg.Owners.Get(inc).State != crdt.OwnerClosed {
 			m.Close(now, inc, name)
 		}
 	}
 }
 
-// NoteClosed queues incarnations that one replica has found to be closed, so that
-// [Manager.PropagateClosed] can pass them to the other replicas. It implements
-// keyspace.Env.Closed and never blocks.
-func (m *Manager) NoteClosed(incs []crdt.Inc) {
-	m.mu.Lock()
-	for _, inc := range incs {
-		if m.cfg.Owners.Get(inc).State != crdt.OwnerClosed && !slices.Contains(m.pendingClosed, inc) {
-			m.pendingClosed = append(m.pendingClosed, inc)
-		}
-	}
-	m.mu.Unlock()
-	wait.Notify(m.closed)
-}
-
 // ClosedPending returns a channel that receives a value when PropagateClosed should be called.
-func (m *Manager) ClosedPending() <-chan struct{} { return m.closed }
+func (m *Manager) ClosedPending() <-chan struct{} { return m.cfg.Notices.closed }
 
-// PropagateClosed closes the incarnations that NoteClosed has queued in all replicas.
+// PropagateClosed closes the incarnations that [Notices.NoteClosed] has queued in all replicas.
 func (m *Manager) PropagateClosed() {
-	m.mu.Lock()
-	incs := m.pendingClosed
-	m.pendingClosed = nil
-	m.mu.Unlock()
+	incs := m.cfg.Notices.takeClosed()
 	now := m.cfg.Now()
 	for _, inc := range incs {
 		m.Close(now, inc, m.cfg.Owners.Name(inc))

@@ -12,7 +12,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/peers"
-	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 const (
@@ -26,28 +25,7 @@ const (
 	renewFlushTimeout = 300 * time.Millisecond
 	// announceDelay is how long a routine renewal lets its announcement spread.
 	announceDelay = time.Second
-	// maxRejectedLogged bounds the keys that one call of NoteRejected logs.
-	maxRejectedLogged = 100
 )
-
-// NoteLost asks the manager to switch this node to a new incarnation (writer ID). A
-// replica calls it when the current incarnation can no longer write, because other
-// nodes have closed it or another process has written under it. NoteLost implements
-// keyspace.Env.Lost and never blocks.
-func (m *Manager) NoteLost() { wait.Notify(m.lost) }
-
-// NoteRejected counts and logs values that a replica had to discard because this node was
-// away for too long. It implements keyspace.Env.Rejected.
-func (m *Manager) NoteRejected(name string, cells []*crdt.Cell) {
-	m.cfg.Drops.AddN("rejected_cell", len(cells))
-	if system.IsReadOnly(name) {
-		return // nothing to warn of: the node rewrites its system keys automatically
-	}
-	for _, c := range cells[:min(len(cells), maxRejectedLogged)] {
-		m.log.Warn("value rejected after a long absence of this node from the cluster: the value was discarded, so put the key again if you still need it", "keyspace", name, "key", c.Key,
-			"version", c.Dot.String())
-	}
-}
 
 // RunRenewals replaces this node's incarnation whenever it is old or can no longer write,
 // the node's address changes, or a wrong clock is corrected. It also retries writing the
@@ -55,7 +33,7 @@ func (m *Manager) NoteRejected(name string, cells []*crdt.Cell) {
 //
 // It returns nil when ctx is done or the node is draining. After an error, the node must stop.
 func (m *Manager) RunRenewals(ctx context.Context) error {
-	env := m.deps.Env
+	env := m.cfg.Env
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var timed crdt.Inc // the incarnation that the timer is set for; set once each, so that clock steps cannot move the timer
@@ -71,7 +49,7 @@ func (m *Manager) RunRenewals(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.lost:
+		case <-m.cfg.Notices.lost:
 			if m.Cause() == keyspace.CauseAge {
 				continue
 			}
@@ -79,7 +57,7 @@ func (m *Manager) RunRenewals(ctx context.Context) error {
 			if m.belowHorizon() {
 				reason = "the previous incarnation is too old for peers to accept its writes: this machine's clock was behind, or the node was offline for too long"
 			}
-		case <-m.deps.Mesh.Moved():
+		case <-m.cfg.Mesh.Moved():
 			reason = "the address of this node has changed"
 		case <-m.diskFull:
 			action = func() error { return m.persist(env.Writing()) }
@@ -122,7 +100,7 @@ func renewAt(inc crdt.Inc, maxAge time.Duration) time.Time {
 // switch to a new incarnation (writer ID). If all replicas can still write, it returns
 // the least serious reason, keyspace.CauseAge.
 func (m *Manager) Cause() (cause keyspace.Cause) {
-	for _, ks := range m.deps.Replicas.Keyspaces() {
+	for _, ks := range m.cfg.Replicas.Keyspaces() {
 		cause = max(cause, ks.Cause())
 	}
 	return cause
@@ -132,7 +110,7 @@ func (m *Manager) Cause() (cause keyspace.Cause) {
 // its writes. Each peer forgets the incarnations that started before a certain time,
 // its horizon, and rejects their writes.
 func (m *Manager) belowHorizon() bool {
-	return slices.ContainsFunc(m.deps.Replicas.Keyspaces(), (*keyspace.Keyspace).TooOld)
+	return slices.ContainsFunc(m.cfg.Replicas.Keyspaces(), (*keyspace.Keyspace).TooOld)
 }
 
 // next returns a new incarnation (writer ID) for this node. Peers reject incarnations
@@ -144,10 +122,10 @@ func (m *Manager) belowHorizon() bool {
 // incarnation then starts at the present time.
 func (m *Manager) next(now time.Time) crdt.Inc {
 	born := now.UnixMilli()
-	if current := m.deps.Env.Writing().BirthMs(); !peers.Postdated(current, now) || m.deps.Links.Len() > 0 {
+	if current := m.cfg.Env.Writing().BirthMs(); !peers.Postdated(current, now) || m.cfg.Links.Len() > 0 {
 		born = max(born, current+1)
 	}
-	for _, ks := range m.deps.Replicas.Keyspaces() {
+	for _, ks := range m.cfg.Replicas.Keyspaces() {
 		born = max(born, ks.Horizon().BirthMs()+1)
 	}
 	return crdt.NewInc(born, rand.Uint64())
@@ -160,7 +138,7 @@ func (m *Manager) next(now time.Time) crdt.Inc {
 // Peers hide the ephemeral keys of an incarnation that SWIM has not reported yet. A routine
 // renewal can wait, so it announces the new incarnation first, and its keys stay visible.
 func (m *Manager) renew(ctx context.Context, reason string, routine bool) error {
-	d, now := &m.deps, m.cfg.Now()
+	d, now := &m.cfg, m.cfg.Now()
 	old, next := d.Env.Writing(), m.next(now)
 	if routine {
 		if err := d.Directory.Announce(ctx, next); err != nil {

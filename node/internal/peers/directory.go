@@ -30,16 +30,13 @@ type MemberList interface {
 
 // DirectoryConfig holds the dependencies of a [Directory].
 type DirectoryConfig struct {
-	Name     string // this node's name
-	Seeds    *Seeds
-	Keyspace *keyspace.Keyspace // the system keyspace _members
-	Mesh     MemberList
-	Links    *Table
-	Drops    *report.Drops
-	// Status returns the status of the replica in Keyspace. It must take no lock.
+	Name  string // this node's name
+	Seeds *Seeds
+	Mesh  MemberList
+	Links *Table
+	Drops *report.Drops
+	// Status returns the status of the replica of _members. It must take no lock.
 	Status func() knowledge.Status
-	// Self returns this node's current record.
-	Self func() Record
 }
 
 // A Directory owns the node's [View] of the cluster, and publishes the node's own record. It is
@@ -50,9 +47,11 @@ type Directory struct {
 
 	// announceMu keeps an older record of this node from overwriting a newer one.
 	announceMu iomutex.Mutex
-	announced  Record // the record that was published last; protected by announceMu
+	announced  Record          // the record that was published last; protected by announceMu
+	describers []func(*Record) // see Describe; protected by announceMu
 
-	mu         sync.Mutex // protects the fields below
+	mu         sync.Mutex         // protects the fields below
+	records    *keyspace.Keyspace // see Follow; not changed once the node runs
 	view       *View
 	version    sourceVersion          // of the sources of view
 	entries    []entry                // as of version.entries, including malformed ones
@@ -74,9 +73,25 @@ type sourceVersion struct {
 	placements uint64
 }
 
-// NewDirectory returns a directory.
+// NewDirectory returns a directory of the members that the mesh and the links know.
 func NewDirectory(cfg DirectoryConfig) *Directory {
 	return &Directory{cfg: cfg, changed: make(chan struct{}, 1), view: &View{started: time.Now(), outdated: make(chan struct{})}}
+}
+
+// Follow adds the members' records in the system keyspace _members to the sources of the view. That
+// keyspace is opened after the directory, because its writes wait for the members in the view.
+// Follow must be called before Run and Register.
+func (d *Directory) Follow(records *keyspace.Keyspace) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.records = records
+}
+
+// Describe calls f whenever this node's record is published, to fill in the fields that the caller owns.
+func (d *Directory) Describe(f func(*Record)) {
+	d.announceMu.Lock()
+	defer d.announceMu.Unlock()
+	d.describers = append(d.describers, f)
 }
 
 // View returns the current view. It reflects every change that a source has completed, so a
@@ -91,13 +106,12 @@ func (d *Directory) View() *View {
 
 // refresh implements View. The caller holds d.mu.
 func (d *Directory) refresh() *View {
-	version := sourceVersion{
-		synced:     d.cfg.Status().Evidence != knowledge.None, // read first: the entries must be at least as new
-		entries:    d.cfg.Keyspace.Root(),
-		listed:     d.cfg.Mesh.Snapshot(),
-		links:      d.cfg.Links.version.Load(),
-		placements: d.placements,
+	version := sourceVersion{placements: d.placements}
+	version.synced = d.cfg.Status().Evidence != knowledge.None // read first: the entries must be at least as new
+	if d.records != nil {
+		version.entries = d.records.Root()
 	}
+	version.listed, version.links = d.cfg.Mesh.Snapshot(), d.cfg.Links.version.Load()
 	if version == d.version {
 		return d.view
 	}
@@ -118,7 +132,7 @@ func (d *Directory) refresh() *View {
 func (d *Directory) readEntries() {
 	old := d.entries
 	d.entries = make([]entry, 0, len(old)+1)
-	d.cfg.Keyspace.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
+	d.records.EachCell(func(name string, value []byte, owner crdt.OwnerState) {
 		d.entries = append(d.entries, entry{name: name, value: value, closed: owner == crdt.OwnerClosed})
 	})
 	for i := range d.entries {
@@ -144,7 +158,7 @@ func (d *Directory) readEntries() {
 func (d *Directory) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { system.Watch(ctx, d.cfg.Keyspace, func(client.Event) { wait.Notify(d.changed) }) })
+	wg.Go(func() { system.Watch(ctx, d.records, func(client.Event) { wait.Notify(d.changed) }) })
 	wg.Go(func() {
 		for events := d.cfg.Mesh.Events(); ; wait.Notify(d.changed) {
 			select {
@@ -272,12 +286,15 @@ func (d *Directory) confirmQuorum(ctx context.Context) error {
 func (d *Directory) publish(ctx context.Context, next crdt.Inc, o *client.PutOptions) error {
 	d.announceMu.Lock()
 	defer d.announceMu.Unlock()
-	r := d.cfg.Self()
+	var r Record
+	for _, describe := range d.describers {
+		describe(&r)
+	}
 	if r.Next = next; next == 0 && r.Inc == d.announced.Inc {
 		r.Next = d.announced.Next // a change of the metadata must not withdraw the announcement
 	}
 	d.announced = r
-	if err := system.PutJSON(ctx, d.cfg.Keyspace, d.cfg.Name, r, o); err != nil {
+	if err := system.PutJSON(ctx, d.records, d.cfg.Name, r, o); err != nil {
 		return fmt.Errorf("register this node in the member directory: %w", err)
 	}
 	return nil

@@ -207,7 +207,7 @@ func (s *Set) dropReplica(e holdings.Drop) (awaitDrop func(context.Context) erro
 	r := s.Get(e.ID.Name)
 	if e.Removed {
 		r.removed.Store(true)
-		s.removed.add(r.Keyspace.ReplicaID())
+		s.replicas.removed.add(r.Keyspace.ReplicaID())
 		r.Keyspace.SetProvisional(false) // no peer will move its writes
 	}
 	r.gone.Store(true)

@@ -12,7 +12,7 @@ import (
 
 func TestIndexMatchesAMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		x, model := newIndex(), make(map[string]*Replica)
+		x, model := NewIndex(), make(map[string]*Replica)
 		for _, name := range rapid.SliceOf(rapid.SampledFrom([]string{"a", "b", "c", "d"})).Draw(t, "names") {
 			if rapid.Bool().Draw(t, "delete") {
 				x.Delete(name)

@@ -17,8 +17,9 @@ import (
 )
 
 // NotReady returns the reasons why the replicas may be too stale or incomplete to serve
-// clients, or nothing if they are not.
-func (s *Set) NotReady() (reasons []string) {
+// clients, or nothing if they are not. The argument returns the state of the service catalog, which is
+// derived from a replica.
+func (s *Set) NotReady(catalog func() knowledge.State) (reasons []string) {
 	s.view.mu.Lock()
 	defer s.view.mu.Unlock()
 	now := time.Now()
@@ -33,7 +34,7 @@ func (s *Set) NotReady() (reasons []string) {
 		return append([]string{s.describeIsolation(now)}, s.readyAloneHint()...)
 	case participation.None:
 		synced := s.view.node.load() == knowledge.Synced // otherwise the node is ready because of ReadyAlone
-		if synced && s.cfg.ServiceCatalog() == knowledge.NotSynced && !s.lacksSource(client.ServicesKeyspace) {
+		if synced && catalog() == knowledge.NotSynced && !s.lacksSource(client.ServicesKeyspace) {
 			reasons = append(reasons, "the service catalog is not yet synced")
 		}
 	case participation.Syncing:

@@ -44,13 +44,14 @@ func newTestSet(t *testing.T, dataDir string) *testSet {
 		Waker: links, Closed: func([]crdt.Inc) {}, Doze: keyspace.NewTickScheduler(time.Second), Logger: log,
 	}
 	env.Owners.Set(inc, keyspace.Owner{Name: "n", State: crdt.OwnerAlive})
-	sys := system.Open(env, nil, now)
+	sys, index := system.Open(env, nil, now), NewIndex()
 	s.members.add("n")
-	seeds, status := peers.NewSeeds(peers.SeedsConfig{}), func() knowledge.Status { return s.Status(holdings.Members) }
-	directory := peers.NewDirectory(peers.DirectoryConfig{Name: "n", Keyspace: sys.Members, Mesh: &s.members, Seeds: seeds, Status: status, Links: links, Drops: counter})
+	seeds, status := peers.NewSeeds(peers.SeedsConfig{}), func() knowledge.Status { return index.Status(holdings.Members) }
+	directory := peers.NewDirectory(peers.DirectoryConfig{Name: "n", Mesh: &s.members, Seeds: seeds, Status: status, Links: links, Drops: counter})
+	directory.Follow(sys.Members)
 	s.Set = New(Config{
 		Name: "n", Keyspaces: []string{holdings.Every}, DataDir: dataDir, Started: now,
-		Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
+		Index: index, Env: env, System: sys, Links: links, Drops: counter, Logger: log, Now: time.Now,
 		Registry:   system.NewRegistry(sys.Registry, counter, mesh.LatestLevel),
 		Directory:  directory,
 		Topology:   peers.NewTopology("n", ""),

@@ -41,12 +41,7 @@ type view struct {
 
 // Status returns the status of the named keyspace's replica, or the zero value if there is none.
 // It takes no lock.
-func (s *Set) Status(name string) knowledge.Status {
-	if r := s.Get(name); r != nil {
-		return r.Status()
-	}
-	return knowledge.Status{}
-}
+func (s *Set) Status(name string) knowledge.Status { return s.replicas.Status(name) }
 
 // MemberList returns the state of the member list, including the system keyspaces that say
 // which keyspaces exist and who replicates them. Once it is synced, a node that is not listed

@@ -18,6 +18,15 @@ import (
 // incarnation and a replica ID (keyspace.Keyspace.ReplicaID). A node that receives such
 // a token asks the issuing replica for its clock, to learn which writes to wait for.
 
+// Tokens resolves the consistency tokens that name a replica. It is safe for concurrent use.
+type Tokens struct {
+	Name   string // of this node
+	Index  *Index
+	Owners *keyspace.Owners
+	// Dial calls f with a client that is connected to the named node.
+	Dial func(ctx context.Context, node string, f func(context.Context, *client.Client) error) error
+}
+
 // Known returns the encoded clock (the set of known writes) of the local replica with
 // the given replica ID. Other nodes call it to learn which writes a consistency token
 // stands for.
@@ -25,26 +34,26 @@ import (
 // Known ignores the generation in id and uses only the keyspace name. The generations
 // may differ legitimately: a replica that was created before this node reached its
 // cluster is moved to the cluster's generation later.
-func (s *Set) Known(id string, replicaID uint32) ([]byte, error) {
-	if s.removed.has(replicaID) {
+func (t *Tokens) Known(id string, replicaID uint32) ([]byte, error) {
+	if t.Index.removed.has(replicaID) {
 		return keyspace.KnowsNothing(), nil
 	}
 	name, _, _ := strings.Cut(id, "#")
-	r := s.Get(name)
-	if r == nil {
-		return nil, fmt.Errorf("%w: there is no replica of keyspace %s at node %s", client.ErrNotFound, id, s.cfg.Name)
+	r, ok := t.Index.Load(name)
+	if !ok {
+		return nil, fmt.Errorf("%w: there is no replica of keyspace %s at node %s", client.ErrNotFound, id, t.Name)
 	}
 	return r.Keyspace.Known(replicaID)
 }
 
 // Inquire calls Known at the node that has or had the incarnation inc. It implements
 // keyspace.Env.Inquire.
-func (s *Set) Inquire(ctx context.Context, id string, inc crdt.Inc, replicaID uint32) (known []byte, err error) {
-	node := s.cfg.Env.Owners.Name(inc)
-	if node == s.cfg.Name { // the token is from an earlier replica on this node
-		return s.Known(id, replicaID)
+func (t *Tokens) Inquire(ctx context.Context, id string, inc crdt.Inc, replicaID uint32) (known []byte, err error) {
+	node := t.Owners.Name(inc)
+	if node == t.Name { // the token is from an earlier replica on this node
+		return t.Known(id, replicaID)
 	}
-	err = s.cfg.Dial(ctx, node, func(ctx context.Context, c *client.Client) (err error) {
+	err = t.Dial(ctx, node, func(ctx context.Context, c *client.Client) (err error) {
 		known, err = c.Known(ctx, id, replicaID)
 		return err
 	})
@@ -68,7 +77,7 @@ func (s *Set) removedSince(ctx context.Context, name string, t token.Token) bool
 		if !p.Provisional || s.cfg.Env.Owners.Name(p.Issuer.Inc) == s.cfg.Name {
 			continue
 		}
-		if known, err := s.Inquire(ctx, name, p.Issuer.Inc, p.Issuer.ID); err != nil || !bytes.Equal(known, keyspace.KnowsNothing()) {
+		if known, err := s.cfg.Tokens.Inquire(ctx, name, p.Issuer.Inc, p.Issuer.ID); err != nil || !bytes.Equal(known, keyspace.KnowsNothing()) {
 			return false
 		}
 	}

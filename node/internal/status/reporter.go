@@ -84,7 +84,7 @@ func (r *Reporter) NotReady() []string {
 	if reason := r.cfg.Strong.FencedReason(); reason != "" {
 		return []string{reason}
 	}
-	return append(r.cfg.Replicas.NotReady(), r.cfg.Health.NotReady()...)
+	return append(r.cfg.Replicas.NotReady(r.cfg.Services.State), r.cfg.Health.NotReady()...)
 }
 
 // Local returns the node's status without the cluster's health, which would require requests
