@@ -28,7 +28,7 @@ const (
 // A secured cluster takes its ID from its certificates instead.
 func (n *Node) initClusterID(ctx context.Context) {
 	if n.Secured() {
-		own := n.security.Vault().Identity()
+		own := n.credentials.Vault().Identity()
 		n.mesh.InitClusterID(mesh.ClusterID{ID: uint32(own.Cluster), Born: uint32(own.Founded().Unix())})
 		return
 	}

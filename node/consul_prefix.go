@@ -25,7 +25,7 @@ func (n *Node) moveConsulPrefix(ctx context.Context, c *client.Call) error {
 			cfg.Members++
 		}
 	}
-	if v := n.security.Vault(); v != nil {
+	if v := n.credentials.Vault(); v != nil {
 		cfg.Clients = make(map[string]trust.Grants)
 		v.Trust(func(s *trust.Store) {
 			for _, r := range s.Records() {

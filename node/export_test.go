@@ -11,7 +11,7 @@ import (
 )
 
 // VaultOf returns the vault of a secured node.
-func VaultOf(n *Node) *vault.Vault { return n.security.Vault() }
+func VaultOf(n *Node) *vault.Vault { return n.credentials.Vault() }
 
 // CallerOf returns a caller that executes calls on the node with all permissions.
 func CallerOf(n *Node) client.Caller { return n.serve.local }
@@ -27,8 +27,8 @@ func SetServes(n *Node, keyspace string, serves bool) {
 // Revoke revokes the certificate of the named node. n must be a server.
 func Revoke(t *testing.T, n *Node, name string) {
 	t.Helper()
-	if _, err := n.security.Vault().Change(func(s *trust.Store, a *trust.Authority) (*trust.Record, error) {
-		return s.Revoke(a, trust.AboutNode, name, n.security.Vault().Now())
+	if _, err := n.credentials.Vault().Change(func(s *trust.Store, a *trust.Authority) (*trust.Record, error) {
+		return s.Revoke(a, trust.AboutNode, name, n.credentials.Vault().Now())
 	}); err != nil {
 		t.Fatal(err)
 	}

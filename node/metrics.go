@@ -25,7 +25,7 @@ func (n *Node) newMetricsRegistry() (*prometheus.Registry, error) {
 		Strong:   n.strong,
 		Health:   n.health,
 		Capacity: n.capacity,
-		Vault:    n.security.Vault(),
+		Vault:    n.credentials.Vault(),
 	})
 	if err != nil {
 		return nil, err

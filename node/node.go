@@ -77,6 +77,7 @@ type Node struct {
 	health       *strongadmin.HealthMonitor
 	capacity     *capacity.Monitor
 	seeds        *peers.Seeds
+	credentials  *security.Credentials
 	security     *security.Manager
 	status       *status.Reporter
 	services     *services.Catalog

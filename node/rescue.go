@@ -49,7 +49,7 @@ func (n *Node) serveOnceMore(ctx context.Context) error {
 	cfg.dataDirName = n.cfg.Name
 	cfg.Name = fmt.Sprintf("%.40s.%08x", n.cfg.Name, uint32(n.mesh.NodeID())) // deterministic, so that repeated rescues add only one member
 	if n.Secured() {                                                          // the certificate allows only the node's own name and aliases made by trust.SecondName
-		cfg.rescuedVault, cfg.Name = n.security.Vault(), trust.SecondName(n.cfg.Name, uint32(n.mesh.NodeID()))
+		cfg.rescuedVault, cfg.Name = n.credentials.Vault(), trust.SecondName(n.cfg.Name, uint32(n.mesh.NodeID()))
 	}
 	cfg.HTTP, cfg.Server, cfg.BootstrapServers, cfg.Roles = "off", false, nil, nil
 	cfg.AdminSocket, cfg.BootstrapExpect, cfg.OnStrongLoss = "off", 0, nil

@@ -37,21 +37,21 @@ var (
 )
 
 // Secured reports whether the node has a certificate, and so belongs to a secured cluster.
-func (n *Node) Secured() bool { return n.security.Vault() != nil }
+func (n *Node) Secured() bool { return n.credentials.Vault() != nil }
 
 // ClusterID returns the cluster ID in the node's certificate, or "" if the node is not secured.
 func (n *Node) ClusterID() string {
 	if !n.Secured() {
 		return ""
 	}
-	return n.security.Vault().ID().Cluster.String()
+	return n.credentials.Vault().ID().Cluster.String()
 }
 
 // Began reports whether this start of the node created a secured cluster; see [Config.Init].
-func (n *Node) Began() bool { return n.security.Method() == security.MethodInit }
+func (n *Node) Began() bool { return n.credentials.Method() == security.MethodInit }
 
 // Joined reports whether this start of the node enrolled in a secured cluster with a join token.
-func (n *Node) Joined() bool { return n.security.Method() == security.MethodEnroll }
+func (n *Node) Joined() bool { return n.credentials.Method() == security.MethodEnroll }
 
 // JoinToken creates a join token for servers or for plain members, and returns it as
 // TOKEN@HOST with this node's address, ready for [Config.Join]. Only a server of a
@@ -61,7 +61,7 @@ func (n *Node) Joined() bool { return n.security.Method() == security.MethodEnro
 // never expires. The optional names are additional host names for the certificates of
 // the nodes that enroll with the token.
 func (n *Node) JoinToken(server bool, life time.Duration, names ...string) (string, error) {
-	v := n.security.Vault()
+	v := n.credentials.Vault()
 	if v == nil {
 		return "", fmt.Errorf("%w: this cluster is not secured; create a secured one with Config.Init", client.ErrBadRequest)
 	}
@@ -156,7 +156,7 @@ func (c *Config) signsWithoutServing() bool {
 
 // openSecurity obtains the node's certificate. Before it creates a CA, it also looks for an
 // existing cluster at the addresses from Config.Seeds.
-func (c Config) openSecurity(ctx context.Context, plan *security.Plan, first bool) (_ *security.Manager, err error) {
+func (c Config) openSecurity(ctx context.Context, plan *security.Plan, first bool) (_ *security.Credentials, err error) {
 	o := c.securityOptions()
 	o.First = first
 	if plan.Method == security.MethodInit {
@@ -167,9 +167,9 @@ func (c Config) openSecurity(ctx context.Context, plan *security.Plan, first boo
 	return plan.Open(ctx, o)
 }
 
-// attachSecurity connects the security manager to the cluster. It runs after newStrongServices.
-func (n *Node) attachSecurity() {
-	n.security.Attach(security.Cluster{
+// newSecurity returns the component that maintains the node's credentials.
+func (n *Node) newSecurity() *security.Manager {
+	return security.NewManager(n.credentials, security.Cluster{
 		Mesh:        n.mesh,
 		Directory:   n.directory,
 		Links:       n.links,

@@ -47,7 +47,7 @@ func TestEnrollmentWithEarlyDisconnect(t *testing.T) {
 		var log bytes.Buffer // read only after the node has stopped
 		dir := t.TempDir()
 		n := started(t, network, Config{Name: "a", DataDir: dir, Init: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-		token := must(n.security.Vault().Authority().JoinToken(trust.JoinToken{Kind: trust.Member}, time.Now()))
+		token := must(n.credentials.Vault().Authority().JoinToken(trust.JoinToken{Kind: trust.Member}, time.Now()))
 		for _, runClient := range []func(net.Conn){
 			func(conn net.Conn) {
 				if _, err := join.Join(t.Context(), &hangUpConn{Conn: conn}, token, "b", time.Now); err == nil {
@@ -66,11 +66,11 @@ func TestEnrollmentWithEarlyDisconnect(t *testing.T) {
 			served := make(chan struct{})
 			go func() {
 				defer close(served)
-				conn := tls.Server(serverEnd, n.security.Vault().Accept())
+				conn := tls.Server(serverEnd, n.credentials.Vault().Accept())
 				if err := conn.Handshake(); err != nil {
 					t.Error(err)
 				}
-				n.security.ServeEnrollment(t.Context(), conn)
+				n.credentials.AcceptEnrollment(t.Context(), conn)
 			}()
 			runClient(clientEnd)
 			<-served

@@ -181,12 +181,12 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	if plan.Method == security.MethodEnroll {
 		n.serve.listener.SetActivity("waiting for a server to enroll it")
 	}
-	if n.security, err = cfg.openSecurity(ctx, plan, false); err != nil {
+	if n.credentials, err = cfg.openSecurity(ctx, plan, false); err != nil {
 		return nil, err
 	}
 	n.serve.listener.SetActivity(loadingData)
-	n.serve.listener.SetVault(n.security.Vault())
-	opened = append(opened, n.security)
+	n.serve.listener.SetVault(n.credentials.Vault())
+	opened = append(opened, n.credentials)
 	n.started = time.Now() // restart the uptime, because obtaining a certificate may have taken minutes
 
 	inc := n.startIncarnation(&state)
@@ -200,12 +200,12 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	}
 	state.Keyspaces = nil // the replicas have loaded the data; let the garbage collector free this copy
 	n.newStrongServices()
-	n.attachSecurity()
 	n.sealer = n.newSealer()
 	if err := n.openServices(); err != nil {
 		return nil, err
 	}
 	opened = append(opened, n.services)
+	n.security = n.newSecurity()
 	n.status = n.newStatusReporter()
 	n.router = n.newRouter()
 	n.holds = newHolds(n)
@@ -287,7 +287,7 @@ func (n *Node) meshConfig(inc crdt.Inc) mesh.Config {
 		Logger:       n.log,
 	}
 	if n.Secured() { // a nil *Vault would make the Security interface non-nil
-		c.Security, c.Permissive, c.Joining = n.security.Vault(), cfg.Insecure, n.security.ServeEnrollment
+		c.Security, c.Permissive, c.Joining = n.credentials.Vault(), cfg.Insecure, n.credentials.AcceptEnrollment
 	}
 	return c
 }
@@ -298,7 +298,7 @@ func (n *Node) buildAPIServers() (err error) {
 		Logger:          n.log,
 		MaxMemory:       n.capacity.Memory.Limit,
 		LimitReads:      n.cfg.LimitReads,
-		Security:        n.security.Vault(),
+		Security:        n.credentials.Vault(),
 		Permissive:      n.cfg.Insecure,
 		RotateAuthority: n.security.RotateCA,
 		CheckRevocation: n.security.CheckRevocation,
@@ -311,7 +311,7 @@ func (n *Node) buildAPIServers() (err error) {
 			return fmt.Errorf("register metrics: %w", err)
 		}
 		o := common
-		o.Registry, o.Audit, o.Served = n.serve.registry, n.security.Audit(), n.cfg.Served
+		o.Registry, o.Audit, o.Served = n.serve.registry, n.credentials.Audit(), n.cfg.Served
 		o.Host, _, _ = net.SplitHostPort(n.cfg.HTTP)
 		n.serve.clients = n.newAPIServer(n.router, o)
 	}

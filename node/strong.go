@@ -112,7 +112,7 @@ func (n *Node) openServer() error {
 	}
 	// The server that created a secured cluster needs no list of bootstrap servers. It
 	// starts the first Raft group alone, and later servers join that group.
-	if n.Secured() && n.security.Vault().First() && len(c.Bootstrap) == 0 && c.Expect == 0 {
+	if n.Secured() && n.credentials.Vault().First() && len(c.Bootstrap) == 0 && c.Expect == 0 {
 		c.Bootstrap, c.SystemVoters = []string{n.cfg.Name}, security.RecommendedServers
 	}
 	return n.strong.OpenHost(c)
@@ -156,7 +156,7 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 // still connect to it.
 func (n *Node) lacksBootstrap() bool {
 	h, bootstraps := n.strong.Host(), len(n.cfg.BootstrapServers) > 0 || n.cfg.BootstrapExpect > 0
-	if h == nil || bootstraps || n.Secured() && n.security.Vault().First() {
+	if h == nil || bootstraps || n.Secured() && n.credentials.Vault().First() {
 		return false
 	}
 	id, _ := h.Catalog()

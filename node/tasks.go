@@ -48,7 +48,7 @@ func (n *Node) run(stop context.Context) {
 		stopWriter() // the writer flushes its queue before it returns
 		writers.Wait()
 		n.incarnations.SaveOrigins()
-		err := errors.Join(n.security.Close(), n.store.Close())
+		err := errors.Join(n.credentials.Close(), n.store.Close())
 		if cause := context.Cause(stop); !errors.Is(cause, errStopped) {
 			err = cause
 			n.rescue(cause)

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/netip"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
@@ -24,9 +25,44 @@ const (
 	namePollInterval = 100 * time.Millisecond
 )
 
-// ServeEnrollment handles a trust.JoinProtocol connection, on which a machine enrolls or a
+// An enrollment is a trust.JoinProtocol connection that the mesh has accepted.
+type enrollment struct {
+	ctx  context.Context // the mesh's context for conn
+	conn *tls.Conn
+	done chan struct{}
+}
+
+// AcceptEnrollment implements mesh.Config.Joining. It returns when [Manager.Run] has served conn,
+// so the mesh's limit on connections applies.
+func (c *Credentials) AcceptEnrollment(ctx context.Context, conn *tls.Conn) {
+	e := enrollment{ctx, conn, make(chan struct{})}
+	select {
+	case c.enrollments <- e:
+		<-e.done
+	case <-ctx.Done():
+	}
+}
+
+// serveEnrollments serves the connections of AcceptEnrollment until ctx is done.
+func (m *Manager) serveEnrollments(ctx context.Context) {
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case e := <-m.enrollments:
+			serving.Go(func() {
+				defer close(e.done)
+				m.serveEnrollment(e.ctx, e.conn)
+			})
+		}
+	}
+}
+
+// serveEnrollment handles a trust.JoinProtocol connection, on which a machine enrolls or a
 // node renews its certificate. It closes conn.
-func (m *Manager) ServeEnrollment(ctx context.Context, conn *tls.Conn) {
+func (m *Manager) serveEnrollment(ctx context.Context, conn *tls.Conn) {
 	defer conn.Close()
 	serve := join.Serve
 	if mesh.IsForwarded(ctx) {

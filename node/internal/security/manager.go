@@ -4,35 +4,28 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"sync"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/base/audit"
 	"github.com/meshkv/meshkv/internal/model/health"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
-	"github.com/meshkv/meshkv/trust/vault"
 )
 
-// A Manager maintains the credentials of a running node. If the node is not secured,
-// its Manager has no vault, and only the accessors, Attach, NewExchange, Warnings and
-// Close may be called.
+// A Manager maintains the credentials of a running node. If the node is not secured, only
+// NewExchange, Warnings and the methods of Credentials may be called.
 type Manager struct {
-	opts    Options
-	method  Method
-	vault   *vault.Vault // nil if the node is not secured
-	audit   *audit.Log   // nil if the node is not secured or has no data directory
-	cluster Cluster      // set by Attach
+	*Credentials
+
+	cluster Cluster
 
 	mu        sync.Mutex        // protects exchanges
 	exchanges []*RecordExchange // one for each encrypted link
 }
 
-// Cluster holds the dependencies of a Manager that do not exist yet when it is opened,
-// because they need the node's certificate.
+// Cluster holds the components that a Manager acts on.
 type Cluster struct {
 	Mesh      *mesh.Mesh
 	Directory *peers.Directory
@@ -51,55 +44,23 @@ type Cluster struct {
 	ForceLeave func(ctx context.Context, name string) error
 }
 
-// Open executes the plan and returns the node's Manager. The caller must hold the lock on
-// the data directory, and o must have its defaults filled in.
-func (p *Plan) Open(ctx context.Context, o Options) (*Manager, error) {
-	v, err := p.execute(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	m := &Manager{opts: o, method: p.Method, vault: v}
-	if v == nil {
-		return m, nil
-	}
-	log := o.Logger.With("node", o.Name)
-	for _, text := range v.Warnings() {
-		log.Warn("found a problem in the directory that holds this node's certificate and keys", "warning", text)
-	}
-	if o.DataDir != "" {
-		if m.audit, err = audit.Open(filepath.Join(o.DataDir, "audit.log"), log); err != nil {
-			return nil, fmt.Errorf("%w: %w", report.ErrDataDir, err)
-		}
-	}
-	return m, nil
+// NewManager returns a manager of the credentials.
+func NewManager(credentials *Credentials, c Cluster) *Manager {
+	return &Manager{Credentials: credentials, cluster: c}
 }
 
-// Attach provides the remaining dependencies. Call it once, before the mesh runs.
-func (m *Manager) Attach(c Cluster) { m.cluster = c }
-
 // Run replicates the trust records (permissions, revocations and CA changes), renews
-// the node's certificate and removes revoked members, until ctx is done.
+// the node's certificate, enrolls other nodes and removes revoked members, until ctx is done.
 func (m *Manager) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.replicateRecords(ctx) })
 	wg.Go(func() { m.renewLoop(ctx) })
+	wg.Go(func() { m.serveEnrollments(ctx) })
 	if m.opts.Server || m.vault.ID().Kind == trust.Server {
 		wg.Go(func() { m.evictRevoked(ctx) })
 	}
 	wg.Wait()
 }
-
-// Close closes the audit log.
-func (m *Manager) Close() error { return m.audit.Close() }
-
-// Method returns how the node obtained its certificate at this start.
-func (m *Manager) Method() Method { return m.method }
-
-// Vault returns the node's credentials, or nil if the node is not secured.
-func (m *Manager) Vault() *vault.Vault { return m.vault }
-
-// Audit returns the audit log, or nil if the node keeps none.
-func (m *Manager) Audit() *audit.Log { return m.audit }
 
 // CheckClock returns an error that matches trust.ErrClock if this server's clock seems
 // wrong. A token issued with a wrong clock would have a wrong validity period.

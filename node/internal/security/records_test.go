@@ -19,7 +19,7 @@ import (
 
 // newTestManager returns the Manager of the first server of a new cluster.
 func newTestManager() *Manager {
-	return &Manager{vault: must(vault.Begin("", "a", netip.Addr{}, time.Now))}
+	return NewManager(&Credentials{vault: must(vault.Begin("", "a", netip.Addr{}, time.Now))}, Cluster{})
 }
 
 // exchangeWith returns an exchange with the plain member name, and the channel that it notifies.

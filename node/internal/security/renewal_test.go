@@ -20,7 +20,7 @@ func TestRunningNodeRenews(t *testing.T) {
 		idle := must(mesh.New(mesh.Config{Name: "a", Cluster: t.Name(), Bind: "127.0.0.1:0", Inc: 1, Network: host})) // only provides an address
 		defer idle.Close()
 		const day = 24 * time.Hour
-		m := &Manager{cluster: Cluster{Mesh: idle, Logger: slog.New(slog.DiscardHandler)}, vault: must(vault.Begin("", "a", host.IP(), time.Now))}
+		m := &Manager{cluster: Cluster{Mesh: idle, Logger: slog.New(slog.DiscardHandler)}, Credentials: &Credentials{vault: must(vault.Begin("", "a", host.IP(), time.Now))}}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go m.renewLoop(ctx)

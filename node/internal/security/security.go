@@ -6,14 +6,14 @@
 // At startup, [NewPlan] examines the configuration and the data directory and chooses a
 // [Method]: reuse the stored certificate, create a CA, sign a certificate with an existing
 // CA, or enroll at a server with a join token. [Plan.Open] executes the plan and returns
-// the [Manager].
+// the [Credentials], with which the node's other components are built.
 //
-// While the node runs, the Manager renews its certificate, enrolls other nodes, rotates the
+// While the node runs, a [Manager] renews its certificate, enrolls other nodes, rotates the
 // CA and removes revoked members. A [RecordExchange] on each link replicates the trust
 // records, which are the signed statements that grant permissions, revoke names and
 // announce a new CA.
 //
-// A Plan is used by one goroutine. A Manager is safe for concurrent use after [Manager.Attach].
+// A Plan is used by one goroutine. A Manager is safe for concurrent use.
 package security
 
 import (
