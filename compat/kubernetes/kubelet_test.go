@@ -9,13 +9,15 @@ import (
 	"time"
 )
 
-// TestKubelet runs the chart, the manifests and the real image through their life cycle. The
-// subtests share one node and the release name, so the agents of each need another host port.
+// TestKubelet runs the chart, the manifests and the real image through their life cycle, and
+// examples/agent through that of a Deployment. The subtests share one node and the release name, so
+// the agents of each need another host port.
 func TestKubelet(t *testing.T) {
 	n := startNode(t)
 	for name, test := range map[string]func(*namespace){
 		"runbooks":  testRunbooks,
 		"reinstall": testReinstall,
+		"replicas":  testReplicas,
 		"scale":     testScale,
 		"upgrade":   testUpgrade,
 	} {

@@ -51,7 +51,7 @@ kubectl config set-context --current --namespace %[4]s; kubectl create namespace
 for pod in $(kubectl get pods -o name); do echo "--- $pod"; kubectl logs --tail 20 $pod; done 2>&1; server doctor 2>&1; true`)
 			t.Log(out)
 		}
-		ns.sh("kubectl delete statefulsets,daemonsets,jobs,pods --all --wait=false")
+		ns.sh("kubectl delete deployments,statefulsets,daemonsets,jobs,pods --all --wait=false")
 	})
 	return ns
 }

@@ -26,6 +26,7 @@ const (
 
 	cgroupEnv   = "MESH_TEST_CGROUP"     // names the node's cgroup
 	previousEnv = "MESH_PREVIOUS_BINARY" // a prebuilt meshkv 0.4.0
+	exampleEnv  = "MESH_TEST_EXAMPLE"    // the binary of examples/agent
 )
 
 // TestMain runs the tests as the first process of new namespaces. When that process exits, the
@@ -58,7 +59,11 @@ func buildBinaries(dir string) error {
 	if err == nil && previous == "" && os.Geteuid() == 0 { // only TestKubelet uses it
 		previous, err = agents.BuildCommit(context.Background(), dir, previousCommit)
 	}
-	return errors.Join(err, os.Setenv(agents.BinaryEnv, binary), os.Setenv(previousEnv, previous))
+	var example string
+	if err == nil && os.Geteuid() == 0 {
+		example, err = agents.Build(context.Background(), dir, agents.BuildOptions{Package: "github.com/meshkv/meshkv/examples/agent"})
+	}
+	return errors.Join(err, os.Setenv(agents.BinaryEnv, binary), os.Setenv(previousEnv, previous), os.Setenv(exampleEnv, example))
 }
 
 func missingProgram(names ...string) error {
@@ -107,6 +112,7 @@ func startNode(t *testing.T) *node {
 	env := []string{
 		"HOME=" + dir, "IP=" + nodeIP, "CGROUP=" + os.Getenv(cgroupEnv), "CHECKOUT=" + checkout,
 		"BINARY=" + n.binary, "IMAGE=" + image, "PREVIOUS=" + os.Getenv(previousEnv), "PREVIOUS_IMAGE=" + previousImage,
+		"EXAMPLE=" + os.Getenv(exampleEnv),
 	}
 	scripts := filepath.Join(checkout, "compat/kubernetes/testdata")
 	run := func(args ...string) {

@@ -85,6 +85,7 @@ func (a agent) run(ctx context.Context, n *node.Node) error {
 				if _, err := reports.Put(ctx, "latest", []byte(report), fenced); err != nil {
 					return err // after an outage, RunAsLeader campaigns again
 				}
+				log.Println("reported", report)
 				select {
 				case <-time.After(10 * time.Second):
 				case <-ctx.Done():
