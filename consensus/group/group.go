@@ -23,6 +23,7 @@ type Group struct {
 	log       *asyncLog
 	transport *transport
 	progress  *progress
+	transfers transfers
 	applier   *applier
 	reads     *reader
 	roundTrip roundTripCache
@@ -248,12 +249,19 @@ func (g *Group) Close(ctx context.Context) error {
 // has another voter. It returns early when ctx is done. Raft gives up after two
 // election timeouts.
 func (g *Group) transferLeadership(ctx context.Context) {
-	if _, leads := g.leaderTerm(); !leads || ctx.Err() != nil || g.log.failure() != nil || !g.hasOtherVoters() {
+	if _, leads := g.leaderTerm(); !leads || ctx.Err() != nil || g.log.failure() != nil {
+		return
+	}
+	voters, _ := g.voters() // fails only if Raft has shut down
+	target, ok := g.chooseSuccessor(slices.DeleteFunc(voters, func(s Server) bool { return s.ID == g.cfg.ID }))
+	if !ok {
 		return
 	}
 	failpoint.Hit("raft.handover.before")
 	outcome := make(chan error, 1)
-	go func() { outcome <- g.raft.LeadershipTransfer().Error() }() // exits when Raft finishes, gives up or shuts down
+	go func() { // exits when Raft finishes, gives up or shuts down
+		outcome <- g.raft.LeadershipTransferToServer(raft.ServerID(target.ID), raft.ServerAddress(target.Addr)).Error()
+	}()
 	var err error
 	select {
 	case err = <-outcome:

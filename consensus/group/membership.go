@@ -162,6 +162,9 @@ func (g *Group) TransferTo(ctx context.Context, id string) error {
 	if i < 0 {
 		return fmt.Errorf("%w: cannot transfer leadership to replica %q: the target must be a voter other than the current leader", ErrMember, id)
 	}
+	if _, ok := g.chooseSuccessor(voters[i : i+1]); !ok {
+		return fmt.Errorf("%w: cannot transfer leadership to replica %q, which has not answered since the last attempt", ErrMember, id)
+	}
 	if err := g.beginCall(0); err != nil {
 		return err
 	}
