@@ -31,6 +31,7 @@ var fixedPlans = map[string]string{
 	"DNS beside a refused clock":           "open servers=1 agents=2 workloads=dns fault/wrong-clock+agent+restart+long",
 	"DNS beside a restart without TCP":     "open servers=2 agents=1 workloads=dns fault/no-tcp-one+restart+long",
 	"ephemeral keys after a clock step":    "open servers=1 agents=1 workloads=owner fault/wrong-clock:7+agent+long",
+	"strong puts at a wiped server":        "open servers=3 agents=0 workloads=strong-set wipe+leftover+no-join",
 	"a rollback across a removal":          "open servers=1 agents=0 workloads=strong-keys backup remove/strong-keys+busy rollback/strong-keys",
 	"a late setting of a removed keyspace": "open servers=3 agents=0 workloads=sets,limits fault/black-hole+overlap+long remove/sets:2",
 	"SET NX keys of a removed keyspace":    "open servers=1 agents=1 workloads=redis-locks remove/redis-locks",

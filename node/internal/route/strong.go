@@ -158,7 +158,15 @@ func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
 	if !c.ExpectStrong {
 		return nil
 	}
-	return r.checkKnowsStrong(ctx, c.Keyspace)
+	if err := r.checkKnowsStrong(ctx, c.Keyspace); err != nil {
+		return err
+	}
+	// A server that has lost its disk, and has no seeds, looks like a new cluster until a member dials it.
+	s, name := r.cfg.Strong, c.Keyspace
+	if s.IsServer() && s.PlacementID() == "" && !s.IsStrong(name) && !s.IsEventual(name) && !holdings.IsSystem(name) {
+		return fmt.Errorf("%w: this server has not created or found a placement table, and has not heard of strong keyspace %s; %w", client.ErrJoining, name, op.ErrMayExist)
+	}
+	return nil
 }
 
 // createConfigured creates a missing strong keyspace if the node is configured to create it
