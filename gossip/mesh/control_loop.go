@@ -79,7 +79,7 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 		m.swim.NoteIsolation()
 		m.updateTags()
 	}
-	m.swim.IgnorePings.Store(m.roster.ignoresPings(now))
+	m.swim.IgnorePings.Store(m.roster.monitor.IgnoresPings(now, m.roster.lists.lastContact.IsZero()))
 	m.updateRoutes(now)
 	m.startAddressTests(ctx, now, work)
 	m.updateWanted()

@@ -183,15 +183,6 @@ func (r *roster) tick(now time.Time, budget int) []action {
 	return append(acts, r.tickFormer(now, budget-dials)...)
 }
 
-// ignoresPings implements swim.Agent.IgnorePings. A node that knows a member needs to be suspected only once,
-// because the members accept the tags of its refutation.
-func (r *roster) ignoresPings(now time.Time) bool {
-	if r.monitor.PingedAlone(now) {
-		return r.local(now).Isolated
-	}
-	return r.lists.lastContact.IsZero() && r.monitor.NewlyIsolated(now)
-}
-
 // lacksAllLinks reports whether this node has no working link, although SWIM reports a live member
 // to which it should have one.
 func lacksAllLinks(now time.Time, active []*record, wants func(name string) bool) (lacks bool) {

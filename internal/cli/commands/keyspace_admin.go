@@ -32,7 +32,16 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 		Example: "  meshkv keyspace rm scratch\n  meshkv keyspace rm scratch --erase --yes",
 		Args:    exactArgs("KS"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := a.warnOfUnknownLocks(cmd.Context(), args[0]); err != nil {
+			if err := keypath.CheckKeyspace(args[0]); err != nil {
+				return err
+			}
+			err := a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
+				if warning := notes.UnknownLocks(ctx, c, args[0]); warning != "" {
+					fmt.Fprintln(a.stderr, "meshkv: warning:", warning)
+				}
+				return nil
+			})
+			if err != nil {
 				return err
 			}
 			if a.interactive && !yes {
@@ -44,7 +53,7 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 				return a.runErasure(cmd.Context(), &client.Call{Op: client.OpEraseKeyspace, Keyspace: args[0]}, defaultEraseWait)
 			}
 			began := time.Now()
-			err := a.changeKeyspace(cmd.Context(), http.MethodDelete, args[0], "", "removed", notes.Keyspace.Removed)
+			err = a.changeKeyspace(cmd.Context(), http.MethodDelete, args[0], "", "removed", notes.Keyspace.Removed)
 			if err == nil {
 				a.noteRestorable(cmd.Context(), args[0], began)
 			}
@@ -93,20 +102,6 @@ func (a *app) keyspaceAdminCommands() []*cobra.Command {
 	}
 	allow.Flags().DurationVar(&during, "for", time.Minute, "how long to allow mass deletions, at most an hour")
 	return []*cobra.Command{a.clientFlags(remove), a.clientFlags(join), a.clientFlags(leave), a.clientFlags(allow)}
-}
-
-// warnOfUnknownLocks checks the name of a keyspace that is about to be removed. It warns if the locks of that
-// keyspace cannot be reserved.
-func (a *app) warnOfUnknownLocks(ctx context.Context, name string) error {
-	if err := keypath.CheckKeyspace(name); err != nil {
-		return err
-	}
-	return a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
-		if warning := notes.UnknownLocks(ctx, c, name); warning != "" {
-			fmt.Fprintln(a.stderr, "meshkv: warning:", warning)
-		}
-		return nil
-	})
 }
 
 // confirmRemoval describes what removing a keyspace destroys, and asks the user to

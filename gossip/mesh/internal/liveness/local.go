@@ -91,9 +91,11 @@ func (m *Monitor) NotePings(now time.Time, count uint64) {
 // PingedAlone reports whether members ping the node, and so count it as alive, although it knows no live member.
 func (m *Monitor) PingedAlone(now time.Time) bool { return m.Members <= 1 && now.Before(m.pingedUntil) }
 
-// NewlyIsolated reports whether the node has become isolated so recently that some member may not have pinged it since.
-func (m *Monitor) NewlyIsolated(now time.Time) bool {
-	return m.isolated && now.Sub(m.linklessSince) < IsolatedAfter+maxPingPause
+// IgnoresPings reports whether an isolated node should stop answering pings, because the members may not accept
+// its tags. A node that knows a member needs to be suspected only once, because they accept those of its refutation.
+func (m *Monitor) IgnoresPings(now time.Time, neverLinked bool) bool {
+	recent := now.Sub(m.linklessSince) < IsolatedAfter+maxPingPause
+	return m.isolated && (m.PingedAlone(now) || neverLinked && recent)
 }
 
 func (m *Monitor) large() bool { return m.Members > overlay.MaxComplete }
