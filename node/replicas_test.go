@@ -24,7 +24,8 @@ type deployment struct {
 	cluster   *nodetest.Cluster
 	authority string
 	dns       *testnet.Service
-	disks     bool // run gives each replica a disk and LeaveOnStop
+	disks     bool               // run gives each replica a disk and LeaveOnStop
+	configure func(*node.Config) // if not nil, edits the configuration of each new replica
 }
 
 func newDeployment(t *testing.T, c *nodetest.Cluster) *deployment {
@@ -38,6 +39,9 @@ func (d *deployment) add(name string) *nodetest.Machine {
 		Durability: node.DurabilityMemory, HTTP: "off", StrongKeyspaces: []string{"jobs"},
 	})
 	m.Config.Bind = m.Host.Addr(7950)
+	if d.configure != nil {
+		d.configure(&m.Config)
+	}
 	d.dns.Add(m.Host)
 	return m
 }

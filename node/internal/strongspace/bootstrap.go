@@ -98,17 +98,20 @@ func (g *bootstrapGate) checkPeersAsked(uptime time.Duration) error {
 // blockedBy returns the error for a seed that blocks the bootstrap. A host name or
 // Config.Seeds can stand for many addresses, so the error names the one that is silent.
 func blockedBy(seed mesh.SeedStatus) error {
-	p := problem.Problem{Code: problem.Bootstrap, Fix: "start that node, or remove it from --join"}
+	var cause string
 	switch {
 	case seed.Silent == "" && seed.Problem != "":
-		p.Cause = fmt.Sprintf("join address %s has not answered (%s)", seed.Addr, seed.Problem)
+		cause = fmt.Sprintf("join address %s has not answered (%s)", seed.Addr, seed.Problem)
 	case seed.Silent == "" || seed.Silent == seed.Addr:
-		p.Cause = fmt.Sprintf("join address %s has not answered", seed.Addr)
+		cause = fmt.Sprintf("join address %s has not answered", seed.Addr)
 	default:
-		p.Cause = fmt.Sprintf("join address %s includes %s, which has not answered", seed.Addr, seed.Silent)
+		cause = fmt.Sprintf("join address %s includes %s, which has not answered", seed.Addr, seed.Silent)
 	}
-	p.Cause += ", and may belong to an existing cluster"
-	return &problem.Error{Problem: p}
+	return &problem.Error{Problem: problem.Problem{
+		Code:  problem.Bootstrap,
+		Cause: cause + ", and may belong to an existing cluster",
+		Fix:   "start that node, or remove it from --join",
+	}}
 }
 
 // reachesMostSeeds reports whether more than half of the join addresses answer,
