@@ -109,14 +109,7 @@ func (g *groupFeed) join(ctx context.Context) (takesPart bool, err error) {
 	if g.latest.err != nil {
 		return false, g.latest.err
 	}
-	var self Member
-	for _, m := range g.latest.members {
-		if m.Self {
-			self = m
-		}
-	}
-	// A node of version 0.5 reports no state. The staleness of the keys then decides alone.
-	state := participation.State(self.Participation)
+	self, state := ownState(g.latest.members)
 	if state == participation.Joining || state == participation.CutOff {
 		return false, errNotTakingPart
 	}
@@ -128,6 +121,30 @@ func (g *groupFeed) join(ctx context.Context) (takesPart bool, err error) {
 	}
 	err = g.holdKey(ctx, self.Name)
 	return err == nil, err
+}
+
+// ownState returns the member that has reported a list, and its state. A node of version 0.5
+// reports no state, so the list itself has to show that the node is cut off: no other member is live,
+// and one has failed without a clean stop. The staleness of the keys shows that such a node is joining.
+func ownState(members []Member) (self Member, state participation.State) {
+	var anyLive, anySilent bool
+	for _, m := range members {
+		switch {
+		case m.Self:
+			self = m
+		case m.isLive():
+			anyLive = true
+		case m.Status == MemberFailed && !m.Stopped:
+			anySilent = true
+		}
+	}
+	switch {
+	case self.Participation != "":
+		return self, participation.State(self.Participation)
+	case anySilent && !anyLive:
+		return self, participation.CutOff
+	}
+	return self, participation.TakingPart
 }
 
 // checkKeys returns nil if g.keys is up to date.

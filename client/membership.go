@@ -42,8 +42,8 @@ type MembershipOptions struct {
 	// so the node must replicate it, and a Client needs permission to read and write it.
 	//
 	// An embedded node is draining from when the context of node.Run is done. To hand over the keys
-	// at any other time, Close the membership. A dialed node of version 0.5 notices that it is cut
-	// off only after 30 seconds.
+	// at any other time, Close the membership. A dialed node of version 0.5 counts as cut off
+	// only once it has declared all other members failed.
 	Group string
 	// Filter, if set, restricts the membership to the members for which it returns true, such
 	// as those with a role. To agree on owners, all nodes must use the same filter.

@@ -3,7 +3,6 @@ package fleettest
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
@@ -18,8 +17,39 @@ import (
 
 var workers = &client.MembershipOptions{Group: "workers"}
 
-// A statelessNode answers like a node of version 0.5: without Member.Participation.
-type statelessNode struct{ entryPoint }
+// A statelessNode answers like a node of version 0.5: without Member.Participation, and with
+// watches that are stale only while the node is not ready.
+type statelessNode struct {
+	entryPoint
+	machine *nodetest.Machine
+}
+
+type lateKeyspace struct {
+	client.Keyspace
+	node *node.Node
+}
+
+type lateWatch struct {
+	client.Watch
+	node *node.Node
+}
+
+func (s statelessNode) Keyspace(ctx context.Context, name string) (client.Keyspace, error) {
+	ks, err := s.entryPoint.Keyspace(ctx, name)
+	return lateKeyspace{ks, s.machine.Node}, err
+}
+
+func (k lateKeyspace) Watch(ctx context.Context, prefix string, o *client.WatchOptions) (client.Watch, error) {
+	w, err := k.Keyspace.Watch(ctx, prefix, o)
+	return lateWatch{w, k.node}, err
+}
+
+func (w lateWatch) StaleSince() time.Time {
+	if len(w.node.NotReady()) == 0 {
+		return time.Time{}
+	}
+	return client.WatchStaleSince(w.Watch)
+}
 
 func (s statelessNode) Services() client.ServiceCatalog { return client.ServicesOf(s) }
 
@@ -41,7 +71,7 @@ func everyWay(t *testing.T, test func(t *testing.T, c *nodetest.Cluster, open fu
 	bothWays(t, test)
 	t.Run("stateless", func(t *testing.T) {
 		nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-			test(t, c, func(m *nodetest.Machine) entryPoint { return statelessNode{m.Client(nil)} })
+			test(t, c, func(m *nodetest.Machine) entryPoint { return statelessNode{m.Client(nil), m} })
 		})
 	})
 }
@@ -111,9 +141,14 @@ func TestGroupOmitsNodeThatIsCutOff(t *testing.T) {
 		signaled(all[0].Changed())
 
 		c.Net.Isolate("a1")
-		nodetest.Await(t, "the membership signals", func() bool { return signaled(all[0].Changed()) })
-		if _, stale := all[0].Stale(); !stale || len(all[0].Live()) != 3 {
-			t.Errorf("got stale = %v and %d members, want the last list", stale, len(all[0].Live()))
+		took := nodetest.Await(t, "the membership is stale", func() bool { _, stale := all[0].Stale(); return stale })
+		if took > 10*time.Second || !signaled(all[0].Changed()) {
+			t.Errorf("that took %v, or was not signaled", took)
+		}
+		live := all[0].Live()
+		reportsState := live[0].Participation != ""
+		if reportsState && len(live) != 3 {
+			t.Errorf("got %d members, want the last list", len(live))
 		}
 		requireIdle(t, all[0], time.Minute)
 		awaitOwners(t, 1, all[1:]...)
@@ -135,7 +170,7 @@ func TestGroupOmitsNodeThatIsCutOff(t *testing.T) {
 
 // The only peer's clean stop is no sign of a partition.
 func TestGroupSurvivesRestartOfOnlyPeer(t *testing.T) {
-	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+	everyWay(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
 		machines := c.Form(nodetest.Shape{Agents: 2})
 		a, b := track(t, open(machines[0]), workers), track(t, open(machines[1]), workers)
 		nodetest.Settle(10 * time.Second)
@@ -205,6 +240,6 @@ func TestMapIsStaleWhileItLacksKeysOfLiveMembers(t *testing.T) {
 		}
 
 		machines[3].Crash()
-		nodetest.Await(t, fmt.Sprint("the route of ", machines[3].Name(), " is deleted"), func() bool { return deleted.Load() == 1 })
+		nodetest.Await(t, "the route of the crashed node is deleted", func() bool { return deleted.Load() == 1 })
 	})
 }
