@@ -152,7 +152,7 @@ type Config struct {
 	// Otherwise a stopped replica remains a voter for 5 minutes, and new ones are not ready meanwhile.
 	BootstrapExpect int
 	// SelfHeal lets identical replicas recover from a lost quorum without an operator. It requires
-	// BootstrapExpect and a node without a disk, on every server.
+	// BootstrapExpect and a node without a disk, on every server. The seeds must include the node itself.
 	//
 	// The servers heal once every address in Join or Seeds answers, a majority of the voters is not among
 	// them, and the old leases have expired. Fencing tokens keep rising, but the latest strong writes

@@ -183,3 +183,16 @@ func TestWinnersTokensRiseAboveLosers(t *testing.T) {
 		})
 	}
 }
+
+// A dialed client would still count on its lease, although no replica is left.
+func TestNewReplicasWaitOutLeasesOfClients(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		d.configure = func(cfg *node.Config) { cfg.SelfHeal, cfg.HTTP = true, "127.0.0.1:7951" }
+		all := d.start("a", "b", "c")
+		nodetest.Settle(15 * time.Second)
+		requireWaiting(t, "has not created or found", all...)
+		nodetest.AwaitReady(t, all...)
+	})
+}

@@ -98,6 +98,7 @@ func (n *Node) openServer() error {
 		Expect:       n.cfg.BootstrapExpect,
 		LogStore:     logstore.Kind(n.cfg.LogStore),
 		Heals:        n.cfg.SelfHeal,
+		HasClients:   n.serve.listener != nil,
 		Listen: func() net.Listener {
 			return &meshListener{conns: n.mesh.ServerConns(), addr: meshAddr(n.MeshAddr()), closed: make(chan struct{})}
 		},

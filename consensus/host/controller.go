@@ -36,21 +36,11 @@ const (
 func (h *Host) controlLoop() {
 	for h.ctx.Err() == nil {
 		var r *replica.Replica
-		if h.await(h.ctx, func() bool { r = h.runningSystem(); return r != nil }) != nil {
+		if h.await(h.ctx, func() bool { r = h.serving[h.groups[System]]; return r != nil }) != nil {
 			return
 		}
 		h.followTable(r)
 	}
-}
-
-// runningSystem returns the local replica of the placement table, or nil. The caller
-// must hold h.mu.
-func (h *Host) runningSystem() *replica.Replica {
-	e, ok := h.entries[System]
-	if !ok {
-		return nil
-	}
-	return h.serving[e.Keyspace.Group()]
 }
 
 // followTable passes each change in r, the local replica of the placement table, to

@@ -89,7 +89,7 @@ func (x *healer) step(since time.Time) (waiting string) {
 		since = oldest
 	}
 	roll, s := x.callRoll(since)
-	d := x.machine.Step(start, time.Now(), h.identity.server(h.cfg.Zone).Replica().ID, roll)
+	d := x.machine.Step(start, time.Now(), h.ReplicaID(), roll)
 	if len(d.Recover) == 0 {
 		return d.Waiting
 	}

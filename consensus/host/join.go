@@ -367,6 +367,9 @@ func (h *Host) Catalog() (id string, joined time.Time) {
 	return file.Cluster, time.UnixMilli(file.Joined)
 }
 
+// ReplicaID returns the ID under which this server is a member of Raft groups.
+func (h *Host) ReplicaID() string { return h.identity.server(h.cfg.Zone).Replica().ID }
+
 // resetJoinTime implements Config.Newcomer.
 func (h *Host) resetJoinTime() {
 	if !h.cfg.Newcomer || h.identity.get().Cluster == "" {

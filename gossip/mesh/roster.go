@@ -170,7 +170,7 @@ func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {
 	ro.healLimiter = newRateLimiter(healers, t.Redial)
 	ro.pullLimiter = newRateLimiter(maxPulls, joinBackoff)
 	for _, a := range seeds {
-		ro.seeds = append(ro.seeds, &seed{addr: a, answered: make(map[string]string)})
+		ro.seeds = append(ro.seeds, &seed{addr: a, answered: make(map[string]string), processes: make(map[string]uint64)})
 	}
 	return ro
 }

@@ -42,6 +42,7 @@ type seed struct {
 	addr      string // as configured
 	resolved  []string
 	answered  map[string]string // resolved address to the name of the node that answered there
+	processes map[string]uint64 // resolved address to the incarnation of that node, if it has accepted the dial
 	cursor    int               // index into the slice resolved at which the next attempt starts
 	dialing   bool
 	busy      int // consecutive attempts in which the seed accepted a connection, but did not answer
@@ -65,6 +66,9 @@ type SeedStatus struct {
 	Silent string
 	// LookedUp is when the last successful look-up of the seed has started. For an IP address, it is now.
 	LookedUp time.Time
+	// Replicas has an element for each address of the seed. That is the address of the member whose current
+	// process has answered there, or else the seed's address itself. A host with IPv4 and IPv6 thus counts once.
+	Replicas []string
 	// Self is true if every address of the seed leads to this node.
 	Self bool
 	// Problem is a human-readable reason why the seed was not reached. It is empty
@@ -96,6 +100,9 @@ func (m *Mesh) Seeds() []SeedStatus {
 			st.Silent = addrs[i]
 		}
 		st.Partial = st.Reached && st.Silent != ""
+		for _, a := range addrs {
+			st.Replicas = append(st.Replicas, s.memberAddr(m.roster, a))
+		}
 		st.Self = len(addrs) > 0 && !slices.ContainsFunc(addrs, foreign)
 		if !st.Reached && s.err != nil {
 			st.Problem, st.Err = s.err.Error(), s.err
@@ -122,9 +129,44 @@ func (m *Mesh) RefreshSeeds() {
 	defer m.mu.Unlock()
 	for _, s := range m.roster.seeds {
 		if !s.refreshAt.IsZero() {
-			s.refreshAt = time.Now()
+			s.refresh(m.roster, time.Now())
 		}
 	}
+}
+
+// refresh makes the next look-up due. It also has the addresses dialed again whose process has ended.
+func (s *seed) refresh(r *roster, now time.Time) {
+	s.refreshAt = now
+	if latest := now.Add(r.timing.Redial << min(s.busy, maxBusyDoublings)); s.next.After(latest) { // the delay grows with the cluster
+		s.next = latest
+	}
+	for addr, inc := range s.processes {
+		if m, ok := s.memberAt(r, addr); !ok || m.Inc != inc {
+			delete(s.processes, addr)
+			delete(s.answered, addr)
+		}
+	}
+}
+
+// memberAt returns the address and the incarnation of the member with the name that has answered at addr.
+func (s *seed) memberAt(r *roster, addr string) (m Member, ok bool) {
+	name := s.answered[addr]
+	if name == r.self.name {
+		return Member{Addr: r.self.addr, Inc: r.self.inc}, true
+	}
+	if rec := r.records[name]; rec != nil {
+		return rec.member, true
+	}
+	return m, false
+}
+
+// memberAddr returns an element of SeedStatus.Replicas.
+func (s *seed) memberAddr(r *roster, addr string) string {
+	inc, answered := s.processes[addr]
+	if m, ok := s.memberAt(r, addr); ok && answered && m.Inc == inc {
+		return m.Addr
+	}
+	return addr
 }
 
 // A seedAnswer is the result of dialing one address of a seed.
@@ -251,6 +293,10 @@ func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, err 
 		} else {
 			delete(s.answered, a.addr)
 		}
+		delete(s.processes, a.addr)
+		if m, ok := s.memberAt(r, a.addr); ok && a.err == nil {
+			s.processes[a.addr] = m.Inc
+		}
 		if a.err != nil {
 			s.err = a.err
 		}
@@ -260,6 +306,7 @@ func (r *roster) seedDialed(start time.Time, s *seed, answers []seedAnswer, err 
 	}
 	if len(s.answered) > 2*maxResolved { // bound the map: most entries are stale by now
 		clear(s.answered)
+		clear(s.processes)
 	}
 }
 

@@ -57,8 +57,8 @@ type PlacementClaim struct {
 	Restored int64 `json:"restored,omitempty"`
 	// Cluster is the server's cluster ID when it made the claim, or "" if it knew none.
 	Cluster string `json:"cluster,omitempty"`
-	// Heals is true if the server has node.Config.SelfHeal. Version 0.5 and earlier do not send it.
-	Heals bool `json:"heals,omitempty"`
+	// Healer is the server's replica ID if it has node.Config.SelfHeal, and otherwise empty.
+	Healer string `json:"healer,omitempty"`
 }
 
 // SetKeyspaces sets Keyspaces and Without from w.

@@ -12,6 +12,13 @@ func (c *Cache) noteFloor(k *placement.Keyspace) {
 	}
 }
 
+// NoteToken records a fencing token that some table has issued in a keyspace, as if it were a floor.
+func (c *Cache) NoteToken(name string, token uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.noteFloor(&placement.Keyspace{Name: name, Floor: placement.Floor{Value: token}})
+}
+
 // IsExceeded reports whether some entry has had a higher floor than e.
 func (c *Cache) IsExceeded(e host.Entry) bool {
 	c.mu.Lock()

@@ -35,6 +35,8 @@ const (
 type bootstrapGate struct {
 	m                *Manager
 	newCA, fixedPort bool      // from ServerConfig
+	awaitsLeases     bool      // see candidates
+	completeSince    time.Time // since when listCandidates has succeeded, or zero
 	lastBlocked      time.Time // when checkPeersAsked last returned an error
 }
 

@@ -3,14 +3,33 @@ package strongspace
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/model/healing"
 	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
-// candidates implements host.Config.Candidates. Identical replicas keep their bootstrap setting
+// candidates implements host.Config.Candidates. A dialed client may outlive all replicas, and still
+// hold a lease of theirs, so servers that heal wait as long as for a lost quorum.
+func (g *bootstrapGate) candidates() (servers []string, err error) {
+	servers, err = g.listCandidates()
+	switch {
+	case err != nil:
+		g.completeSince = time.Time{}
+		return nil, err
+	case g.completeSince.IsZero():
+		g.completeSince = time.Now()
+	}
+	if g.awaitsLeases && time.Since(g.completeSince) < healing.MinWait {
+		return nil, host.ErrDiscovering
+	}
+	return servers, nil
+}
+
+// listCandidates returns the other servers. Identical replicas keep their bootstrap setting
 // forever, so every set of new replicas would create a cluster if it failed to find the live
 // one. The seeds are therefore taken as the complete list of replicas, with two conditions
 // that no timeout lifts:
@@ -18,7 +37,7 @@ import (
 //   - A member answers at every address. A silent address may be a replica of the live cluster.
 //   - Every other server's address is listed. That proves that the list is recent, and is not
 //     the address of a load balancer, which could hide the live cluster.
-func (g *bootstrapGate) candidates() (servers []string, err error) {
+func (g *bootstrapGate) listCandidates() (servers []string, err error) {
 	cfg := &g.m.cfg
 	blocked := func(fix, format string, args ...any) error {
 		return &problem.Error{Problem: problem.Problem{Code: problem.Bootstrap, Cause: fmt.Sprintf(format, args...), Fix: fix}}

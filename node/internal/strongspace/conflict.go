@@ -130,7 +130,10 @@ func (m *Manager) Claim() *peers.PlacementClaim {
 		return nil
 	}
 	id, joined := h.Catalog()
-	claim := &peers.PlacementClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID(), Heals: m.heals}
+	claim := &peers.PlacementClaim{ID: id, Joined: joined.UnixMilli(), Cluster: m.clusterID()}
+	if m.heals {
+		claim.Healer = h.ReplicaID()
+	}
 	// A rebuilt cluster accepts the nodes of its predecessor only if it has the same CA.
 	// In an unsecured cluster, a second placement table is always an accident, restored
 	// or not. A table that has healed may be empty, so it must supersede no other.

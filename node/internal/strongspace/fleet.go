@@ -1,7 +1,6 @@
 package strongspace
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -21,12 +20,15 @@ type fleet struct {
 	waiting   string
 }
 
-func (f *fleet) Seeds(since time.Time) []string {
+func (f *fleet) Seeds(since time.Time) (addrs []string) {
 	f.mesh.RefreshSeeds()
-	if slices.ContainsFunc(f.mesh.Seeds(), func(s mesh.SeedStatus) bool { return s.LookedUp.Before(since) }) {
-		return nil
+	for _, s := range f.mesh.Seeds() {
+		if s.LookedUp.Before(since) {
+			return nil
+		}
+		addrs = append(addrs, s.Replicas...)
 	}
-	return f.mesh.SeedAddrs()
+	return addrs
 }
 
 func (f *fleet) Members() (running []healing.Member) {

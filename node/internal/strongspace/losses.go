@@ -63,6 +63,9 @@ func (m *Manager) noteEntry(old, e host.Entry) {
 	case was.Log != "" && (was.LogGroup == "" || k.LogGroup == ""): // the entry of the shared log has not arrived yet
 	case was.Group() != k.Group():
 		m.losses.add(causeRecovered, k.Name)
+		if h := m.host.Load(); h != nil {
+			m.noteIssued(h, k.Name)
+		}
 	}
 }
 

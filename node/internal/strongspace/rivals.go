@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
@@ -29,7 +30,7 @@ func healingContenders(claims map[string]*peers.PlacementClaim, systems map[stri
 		if claim == nil || claim.ID != "" && !diskless {
 			return nil, false
 		}
-		heals = heals || claim.Heals
+		heals = heals || claim.Healer != ""
 		if alive {
 			live[server] = claim
 		}
@@ -52,7 +53,7 @@ func hasQuorum(system host.Entry, claims map[string]*peers.PlacementClaim) bool 
 	for _, m := range system.Keyspace.Members {
 		switch claim := claims[m.Server]; {
 		case m.Learner:
-		case claim != nil && claim.ID == system.Cluster:
+		case claim != nil && claim.ID == system.Cluster && (claim.Healer == m.ID || claim.Healer == ""): // it may have restarted
 			margin++
 		default:
 			margin--
@@ -70,6 +71,15 @@ func (m *Manager) hasLost() bool {
 	return m.heals && m.choice.fenced.Load() && slices.ContainsFunc(m.cfg.Directory.View().Others(), serves)
 }
 
+// noteIssued records the last token of the local replica of a keyspace, before that replica is replaced.
+// Two sides that have healed at the same moment have almost the same floor.
+func (m *Manager) noteIssued(h *host.Host, name string) {
+	if r, ok := h.Replica(name); ok && m.heals {
+		m.NoteToken(name, uint64(r.View().Status().Token))
+		wait.Notify(m.choice.changed)
+	}
+}
+
 // raiseFloors makes the fencing tokens of the chosen table exceed those of all others. It reports whether
 // it must be called again.
 func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
@@ -80,7 +90,7 @@ func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
 	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
 	defer cancel()
 	for name, floor := range m.ExceededFloors() {
-		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.Floors {
+		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.RivalFloors {
 			return true
 		}
 		e, err := h.StartEpoch(ctx, host.Spec{Name: name}, host.EpochRequest{Now: m.now(), Seen: floor, Rival: true})

@@ -56,6 +56,8 @@ type ServerConfig struct {
 	// Heals makes the server recover a lost quorum, and rejoin if its placement table has lost against
 	// another. It requires Expect, and an empty DataDir.
 	Heals bool
+	// HasClients means that other processes can get leases through this node.
+	HasClients bool
 	// Listen returns a new listener for the streams of other servers.
 	Listen func() net.Listener
 
@@ -110,7 +112,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 	if c.Now == nil {
 		m.now = time.Now
 	}
-	gate := &bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort}
+	gate := &bootstrapGate{m: m, newCA: c.NewCA, fixedPort: c.FixedPort, awaitsLeases: c.Heals && c.HasClients}
 	cfg := host.Config{
 		HistoryRetention: c.HistoryRetention,
 		Removed:          c.Removed,
@@ -182,6 +184,9 @@ func (m *Manager) rejoin(ctx context.Context) {
 		return
 	}
 	m.cfg.Logger.Warn("discarding this server's strong keyspaces, because the cluster uses another placement table", "table", m.PlacementID())
+	for name := range m.Entries() {
+		m.noteIssued(old, name)
+	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if err := old.Close(ctx); err != nil {
