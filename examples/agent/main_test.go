@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -23,33 +22,26 @@ type replica struct {
 	node   *node.Node
 	owned  atomic.Pointer[[]Target]
 	routes atomic.Int32 // how many it has installed
-	stop   func()       // like SIGTERM; waits for the exit
+	exited <-chan error
 }
 
-func start(t *testing.T, cfg node.Config) *replica {
-	ctx, cancel := context.WithCancel(t.Context())
-	started, exited := make(chan *node.Node, 1), make(chan struct{})
-	r := &replica{stop: func() { cancel(); <-exited }}
+func start(t *testing.T, c *clustertest.Cluster, cfg node.Config) *replica {
+	r, started := new(replica), make(chan *node.Node, 1)
 	r.owned.Store(new([]Target))
-	t.Cleanup(r.stop)
-	go func() {
-		defer close(exited)
-		defer close(started)
-		err := node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
+	a := agent{
+		monitor: func(targets []Target) { r.owned.Store(&targets) },
+		route:   func(addrs map[string]string) { r.routes.Store(int32(len(addrs))) },
+	}
+	r.exited = c.StartReplica(cfg, func(ctx context.Context, cfg node.Config) error {
+		return node.Run(ctx, cfg, func(ctx context.Context, n *node.Node) error {
 			started <- n
-			a := agent{
-				monitor: func(targets []Target) { r.owned.Store(&targets) },
-				route:   func(addrs map[string]string) { r.routes.Store(int32(len(addrs))) },
-			}
 			return a.run(ctx, n)
 		})
-		lastOnes := t.Context().Err() != nil && errors.Is(err, node.ErrHandover) // at the end, no replica is left to take over
-		if err != nil && !lastOnes {
-			t.Errorf("%s: %v", cfg.Name, err)
-		}
-	}()
-	if r.node = <-started; r.node == nil {
-		t.FailNow()
+	})
+	select {
+	case r.node = <-started:
+	case err := <-r.exited:
+		t.Fatalf("start %s: %v", cfg.Name, err)
 	}
 	return r
 }
@@ -89,11 +81,11 @@ func awaitHealthy(t *testing.T, replicas ...*replica) int {
 func TestFailover(t *testing.T) {
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		names := []string{"a", "b", "c"}
-		cfg := config(c.NewAuthority(), "a:7950", "b:7950", "c:7950")
+		cfg := config(c.NewAuthority(), clustertest.Replicas)
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 		var all []*replica
 		for _, cfg.Name = range names {
-			all = append(all, start(t, c.Attach(cfg)))
+			all = append(all, start(t, c, cfg))
 		}
 		if err := all[0].node.WaitReady(t.Context()); err != nil {
 			t.Fatal(err)
@@ -122,8 +114,25 @@ func TestFailover(t *testing.T) {
 		c.Heal()
 		leader = awaitHealthy(t, all...)
 
+		t.Log("the leader is paused")
+		c.Pause(names[leader])
+		awaitHealthy(t, without(leader)...)
+		c.Resume(names[leader])
+		awaitHealthy(t, all...)
+
+		t.Log("two of three replicas crash, and restart")
+		c.Crash("a", "b")
+		for i, name := range names[:2] {
+			cfg.Name = name
+			all[i] = start(t, c, cfg)
+		}
+		leader = awaitHealthy(t, all...)
+
 		t.Log("the leader receives SIGTERM")
-		all[leader].stop()
+		c.Terminate(names[leader])
+		if err := <-all[leader].exited; err != nil {
+			t.Error(err)
+		}
 		awaitHealthy(t, without(leader)...)
 	})
 }
