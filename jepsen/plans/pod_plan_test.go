@@ -37,6 +37,10 @@ var podSweeps = map[string]podSweep{
 		"open servers=3 agents=0 expect=3 pause:0+leader wait:1000 delete:7 reconcile wait:%d resume",
 		[]int{10000}, []int{2000, 10000, 25000},
 	},
+	"a cut-off pod outlives a crash": {
+		"open servers=3 agents=0 expect=3 partition:1 crash:2 restart wait:%d heal",
+		[]int{45000}, []int{10000, 25000, 45000},
+	},
 	"one old pod returns": {
 		"open servers=3 agents=0 expect=3 partition:7 omit:7 reconcile wait:20000 crash:3+silent reconcile wait:%d heal",
 		[]int{0, 10000}, []int{0, 2000, 5000, 10000, 30000},
@@ -47,7 +51,7 @@ var podSweeps = map[string]podSweep{
 	},
 	"all pods are deleted": {
 		"open servers=3 agents=0 expect=3 latency:20 delete:7 wait:%d reconcile",
-		[]int{3900, 4300, 4700}, []int{0, 2000, 3700, 3900, 4100, 4300, 4500, 4700, 5000, 5500, 8000},
+		[]int{3800, 3900, 4000}, []int{0, 2000, 3700, 3800, 3850, 3900, 3950, 4000, 4100, 4300, 5000, 8000},
 	},
 }
 

@@ -66,8 +66,13 @@ func GeneratePods(seed uint64) Plan {
 	for range 2 + d.rng.IntN(5) {
 		d.addDisruption()
 		// The orchestrator usually reacts before the next disruption, and otherwise after it.
-		for len(d.reactions) > 0 && d.rng.IntN(3) > 0 {
+		for len(d.reactions) > 0 && d.rng.IntN(5) < 3 {
 			d.addReaction()
+		}
+		// Replicas that heal too eagerly need time to do so, while others are paused or cut off.
+		hidden := slices.Contains(d.reactions, Heal) || slices.Contains(d.reactions, Resume)
+		if hidden && d.rng.IntN(3) > 0 {
+			d.add(Wait, 25_000+d.rng.IntN(25_000))
 		}
 	}
 	if d.rng.IntN(3) == 0 {
