@@ -115,7 +115,7 @@ func (p *replica) lead(ctx context.Context, data client.Strong, token client.Fen
 }
 
 func (p *replica) onLoss(loss node.StrongLoss) {
-	p.notef("is told of a loss in %q: %s", loss.Keyspaces, loss.Cause)
+	p.notef("is notified of a loss in %q: %s", loss.Keyspaces, loss.Cause)
 	covered := loss.Keyspaces == nil || slices.Contains(loss.Keyspaces, mainSpace)
 	if covered && p.running() {
 		p.run.history.Told(p.id, time.Now())

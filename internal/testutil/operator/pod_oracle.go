@@ -145,7 +145,7 @@ func (o *PodOracle) CheckLeader(running []string, since time.Time) *Violation {
 }
 
 // CheckStored checks the keys that a linearizable read, which started at the given time, has
-// returned. A write may be missing only if its process was told of a loss afterwards or, if that
+// returned. A write may be missing only if its process was notified of a loss afterwards or, if that
 // process no longer runs, some other process was.
 func (o *PodOracle) CheckStored(running []string, start time.Time, stored map[string]bool) *Violation {
 	o.mu.Lock()
