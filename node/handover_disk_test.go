@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -30,7 +31,11 @@ func TestLeavingServersWithDisksOutwaitAStall(t *testing.T) {
 		if err := errors.Join(pods[1].wait(), pods[2].wait()); err != nil {
 			t.Fatal(err)
 		}
-		mustPut(t, openStrong(t, pods[0].Node, "jobs"), "k", "after", nil)
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		if _, err := openStrong(t, pods[0].Node, "jobs").Put(ctx, "k", []byte("after"), nil); err != nil {
+			t.Errorf("the last replica does not work: %v", err)
+		}
 	})
 }
 
