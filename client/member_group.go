@@ -38,9 +38,10 @@ type groupFeed struct {
 	recheck *time.Ticker
 
 	latest    memberList
-	keys      *Map // nil until the keyspace has been opened
-	hold      Hold // of this node's key, or nil
-	takesPart bool // as of the last result of next
+	keys      *Map   // nil until the keyspace has been opened
+	hold      Hold   // of this node's key, or nil
+	heldName  string // a client may reconnect to another node
+	takesPart bool   // as of the last result of next
 }
 
 // newGroupFeed starts to fetch the node's member lists. The caller must close the feed.
@@ -167,9 +168,10 @@ func (g *groupFeed) checkKeys(ctx context.Context) error {
 
 // holdKey returns nil if the named key is held.
 func (g *groupFeed) holdKey(ctx context.Context, name string) error {
-	if g.hold != nil && !wait.Closed(g.hold.Done()) {
+	if g.hold != nil && !wait.Closed(g.hold.Done()) && g.heldName == name {
 		return nil
 	}
+	g.release()
 	node, ok := g.cluster.(interface {
 		Hold(context.Context, HoldEntry) (Hold, error)
 	})
@@ -183,7 +185,7 @@ func (g *groupFeed) holdKey(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("join group %s: %w", g.keyspace, err)
 	}
-	g.hold = hold
+	g.hold, g.heldName = hold, name
 	return nil
 }
 

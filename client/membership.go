@@ -38,6 +38,9 @@ type MembershipOptions struct {
 	// draining. Such a node owns no key. Without a Group, every live member is an owner, even a
 	// plain agent, and a node that reaches no peer owns every key.
 	//
+	// A node whose peers are all down cannot tell that from a partition, so it owns nothing. Let a node
+	// that stops for long leave the cluster instead; see node.Config.LeaveOnStop.
+	//
 	// The value names an eventual keyspace that has no other use. The membership holds a key in it,
 	// so the node must replicate it, and a Client needs permission to read and write it.
 	//

@@ -179,7 +179,7 @@ func (n *Node) memberChanged(ev peers.Event) {
 	n.topology.Invalidate()
 	if m, changed := ev.Verdict(); changed && !m.Self {
 		if m.Failed() {
-			n.replicas.Participant.Step() // it may be this node that is cut off
+			n.replicas.Participant.NoteFailure()
 		}
 		n.services.MemberChanged(replicas.ServiceMember(m))
 		if old := ev.Old; old != nil && (old.Alive() != m.Alive() || old.Inc != m.Inc) {

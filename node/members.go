@@ -36,7 +36,7 @@ func (n *Node) awaitMembers(ctx context.Context, digest string) ([]client.Member
 					members[i].Participation = string(state)
 				}
 			}
-			if op.MembersDigest(members, memberState) != digest {
+			if op.MembersDigest(members, memberState) != digest && op.MembersDigest(members, memberStateOf05) != digest {
 				return members, nil
 			}
 		}
@@ -69,6 +69,13 @@ func awaitsRecord(m *peers.Member) bool {
 func memberState(m *client.Member) op.MemberState {
 	return op.MemberState{Name: m.Name, Addr: m.Addr, APIAddr: m.APIAddr, Zone: m.Zone, Inc: m.Inc, Status: string(m.Status),
 		Roles: m.Roles, Meta: m.Meta, Self: m.Self, Stopped: m.Stopped, Participation: m.Participation}
+}
+
+// memberStateOf05 is memberState for a client of version 0.5, which knows no participation.
+func memberStateOf05(m *client.Member) op.MemberState {
+	s := memberState(m)
+	s.Participation = ""
+	return s
 }
 
 // UpdateMeta changes [Config.Meta] until the node stops. It sets the given keys, removes those

@@ -5,8 +5,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"time"
-
-	"github.com/meshkv/meshkv/internal/model/participation"
 )
 
 // MembersWait is how long a blocking query of client.OpMembers waits for a change.
@@ -33,10 +31,7 @@ func MembersDigest[M any](members []M, state func(*M) MemberState) string {
 		m := state(&members[i])
 		// fmt sorts the keys of a map.
 		fmt.Fprintf(h, "%q %q %q %t %t\n", []string{m.Name, m.Addr, m.APIAddr, m.Zone, m.Inc, m.Status}, m.Roles, m.Meta, m.Self, m.Stopped)
-		// In the usual state, the digest is that of version 0.5, so that its clients' queries block.
-		if m.Participation != string(participation.TakingPart) {
-			fmt.Fprint(h, m.Participation)
-		}
+		fmt.Fprint(h, m.Participation)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:16])
 }

@@ -16,7 +16,8 @@ const (
 	// MinSilence is the lowest value of [Config.Silence]. It is longer than the time between a node's
 	// pings on a link, and shorter than the time in which a node declares a member failed by default.
 	MinSilence = 3500 * time.Millisecond
-	// SettleTime is how long a node that has regained contact with its cluster is still joining.
+	// SettleTime is how long a node that has regained contact with its cluster is still joining, if it had
+	// lost its links or declared a member failed.
 	// After a partition heals, the other members and their ephemeral keys return one by one.
 	SettleTime = 10 * time.Second
 	// maxSeedAge is how long a list of seeds counts as current. It outlasts a few failed lookups.
@@ -29,7 +30,7 @@ const (
 //	Joining    -> CutOff      no peer was reached in time
 //	TakingPart -> CutOff      no peer answers, and some may be running
 //	CutOff     -> Joining     a peer answers again
-//	CutOff     -> TakingPart  the silent peers are known to be gone
+//	CutOff     -> TakingPart  the silent peers are known to be gone, or the silence was a mere stall
 //	any        -> Draining    the application or the node has begun to stop
 type State string
 
@@ -80,6 +81,8 @@ type Observation struct {
 	// Answered is when a linked peer last answered a ping. Other incoming data is no evidence of
 	// contact, because the node may be unable to send.
 	Answered time.Time
+	// Failure is true in the step that follows the verdict that a member has failed.
+	Failure bool
 
 	// These fields matter only while the node has no link.
 	HasSeeds      bool
@@ -117,6 +120,8 @@ type Machine struct {
 	silent     bool      // no peer answers, although one did before
 	settledAt  time.Time // when SettleTime ends
 	staleSince time.Time
+	wasCutOff  bool // since the node last took part outside SettleTime
+	disrupted  bool // since then, the node has lost its links or declared a member failed
 }
 
 // New returns the machine of a node that has just started.
@@ -150,11 +155,16 @@ func (m *Machine) Step(now time.Time, o Observation) Status {
 	}
 	lostContact := m.silent && now.Sub(m.contact) >= m.cfg.Silence
 	wasStale := !m.staleSince.IsZero()
+	cutOff := lostContact || o.Data == knowledge.CutOff
+	m.wasCutOff = m.wasCutOff || cutOff
+	m.disrupted = m.wasCutOff && (m.disrupted || o.Failure || !o.Linked)
 	switch {
-	case lostContact, o.Data == knowledge.CutOff:
+	case cutOff:
 		s.State = CutOff
-	case settling && wasStale, o.Data == knowledge.NotSynced:
+	case settling && m.disrupted, o.Data == knowledge.NotSynced:
 		s.State = Joining
+	case !settling:
+		m.wasCutOff, m.disrupted = false, false
 	}
 	if s.State == TakingPart {
 		m.staleSince = time.Time{}

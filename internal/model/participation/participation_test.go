@@ -43,7 +43,7 @@ type world struct {
 }
 
 func (w *world) step() {
-	w.now = w.now.Add(tick)
+	w.now, w.o.Failure = w.now.Add(tick), false
 	switch w.situation {
 	case connected:
 		w.reachable = w.now
@@ -52,7 +52,7 @@ func (w *world) step() {
 		}
 	case partitioned:
 		if w.now.Sub(w.reachable) >= verdictAfter {
-			w.hiddenAt = w.now
+			w.hiddenAt, w.o.Failure = w.now, true
 		}
 	case deleted:
 		w.o.OnlySeedAt = w.now
@@ -116,6 +116,27 @@ func (w *world) check() string {
 		return "a short partition has made the node unready"
 	}
 	return ""
+}
+
+// A stall just before a ping looks like 3.5 s of silence, but no verdict has hidden any key.
+func TestStallEndsWithNextAnswer(t *testing.T) {
+	m := New(Config{Started: start, Silence: MinSilence})
+	o := Observation{Data: knowledge.Synced, Members: knowledge.Synced, Linked: true, EverLinked: true, Answered: start}
+	now := start
+	for i, step := range []struct {
+		after            time.Duration
+		answers, failure bool
+		want             State
+	}{{0, true, false, TakingPart}, {MinSilence, false, false, CutOff}, {tick, true, false, TakingPart}, {tick, true, true, Joining}} {
+		now = now.Add(step.after)
+		if step.answers {
+			o.Answered = now
+		}
+		o.Failure = step.failure
+		if got := m.Step(now, o).State; got != step.want {
+			t.Errorf("step %d: got %s, want %s", i, got, step.want)
+		}
+	}
 }
 
 func TestSteps(t *testing.T) {

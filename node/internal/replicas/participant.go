@@ -19,6 +19,7 @@ type Participant struct {
 	machine   *participation.Machine
 	status    participation.Status // the result of the last step
 	finishing bool
+	failure   bool // see participation.Observation.Failure
 }
 
 func newParticipant(cfg *Config, v *view, changes *broadcast) *Participant {
@@ -36,11 +37,20 @@ func (p *Participant) Step() participation.Status {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	status := p.machine.Step(time.Now(), p.observe())
+	p.failure = false
 	if status != p.status {
 		p.status = status
 		p.changes.notify()
 	}
 	return status
+}
+
+// NoteFailure records that a member has been declared failed. It may be this node that is cut off.
+func (p *Participant) NoteFailure() {
+	p.mu.Lock()
+	p.failure = true
+	p.mu.Unlock()
+	p.Step()
 }
 
 // Drain records that the application has been asked to stop.
@@ -56,6 +66,7 @@ func (p *Participant) observe() participation.Observation {
 	o := participation.Observation{
 		Data:      p.view.node.load(),
 		Members:   p.view.members.load(),
+		Failure:   p.failure,
 		Finishing: p.finishing,
 		Stopping:  p.cfg.Lifecycle.Draining(),
 	}
