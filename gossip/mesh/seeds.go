@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -66,9 +67,9 @@ type SeedStatus struct {
 	Silent string
 	// LookedUp is when the last successful look-up of the seed has started. For an IP address, it is now.
 	LookedUp time.Time
-	// Replicas has an element for each address of the seed. That is the address of the member whose current
-	// process has answered there, or else the seed's address itself. A host with IPv4 and IPv6 thus counts once.
-	Replicas []string
+	// Replicas lists the seed's addresses, separated by spaces. It omits a second address of a listed member,
+	// such as that for IPv6, if the member's current process has answered there.
+	Replicas string
 	// Self is true if every address of the seed leads to this node.
 	Self bool
 	// Problem is a human-readable reason why the seed was not reached. It is empty
@@ -100,9 +101,7 @@ func (m *Mesh) Seeds() []SeedStatus {
 			st.Silent = addrs[i]
 		}
 		st.Partial = st.Reached && st.Silent != ""
-		for _, a := range addrs {
-			st.Replicas = append(st.Replicas, s.memberAddr(m.roster, a))
-		}
+		st.Replicas = strings.Join(s.withoutAliases(m.roster, addrs), " ")
 		st.Self = len(addrs) > 0 && !slices.ContainsFunc(addrs, foreign)
 		if !st.Reached && s.err != nil {
 			st.Problem, st.Err = s.err.Error(), s.err
@@ -160,13 +159,14 @@ func (s *seed) memberAt(r *roster, addr string) (m Member, ok bool) {
 	return m, false
 }
 
-// memberAddr returns an element of SeedStatus.Replicas.
-func (s *seed) memberAddr(r *roster, addr string) string {
-	inc, answered := s.processes[addr]
-	if m, ok := s.memberAt(r, addr); ok && answered && m.Inc == inc {
-		return m.Addr
-	}
-	return addr
+// withoutAliases implements SeedStatus.Replicas. The address of a load balancer stays, because the
+// seed does not list the member behind it.
+func (s *seed) withoutAliases(r *roster, addrs []string) []string {
+	return slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool {
+		inc, answered := s.processes[addr]
+		m, ok := s.memberAt(r, addr)
+		return ok && answered && m.Inc == inc && m.Addr != addr && slices.Contains(addrs, m.Addr)
+	})
 }
 
 // A seedAnswer is the result of dialing one address of a seed.

@@ -1,6 +1,7 @@
 package strongspace
 
 import (
+	"strings"
 	"sync"
 	"time"
 
@@ -26,7 +27,7 @@ func (f *fleet) Seeds(since time.Time) (addrs []string) {
 		if s.LookedUp.Before(since) {
 			return nil
 		}
-		addrs = append(addrs, s.Replicas...)
+		addrs = append(addrs, strings.Fields(s.Replicas)...)
 	}
 	return addrs
 }
