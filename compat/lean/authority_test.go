@@ -36,6 +36,9 @@ func TestSharedAuthoritySecuresClusterWithoutServers(t *testing.T) {
 	must(must(all[2].Keyspace(ctx, "plain")).Put(ctx, "key", []byte("value"), &client.PutOptions{Acks: client.AcksAll}))
 	for _, n := range all {
 		wantValue(ctx, t, n, "plain", "value")
+		if _, err := n.JoinToken(false, time.Hour); err == nil {
+			t.Errorf("%s has created a join token, although no server could renew the new node's certificate", n.Name())
+		}
 		if !n.Secured() || len(n.Warnings()) > 0 {
 			t.Errorf("%s: secured: %v, warnings: %q", n.Name(), n.Secured(), n.Warnings())
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/coldsort"
+	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -248,6 +249,9 @@ func (s *service) joinToken(ctx context.Context, v *vault.Vault, o client.JoinTo
 	authority := v.Authority()
 	if authority == nil {
 		return client.JoinToken{}, vault.ErrNoAuthority
+	}
+	if !features.Server { // the enrolled node would find no server to renew its certificate
+		return client.JoinToken{}, fmt.Errorf("%w: this node was built without the Raft server; create the join token at a server, or give the new node the CA file", client.ErrDenied)
 	}
 	spec := trust.JoinToken{Kind: trust.Member, Life: o.Valid, Names: o.Names}
 	if o.Server {
