@@ -178,9 +178,6 @@ func newEnv(n *Node, inc crdt.Inc, notices *incarnation.Notices) *keyspace.Env {
 func (n *Node) memberChanged(ev peers.Event) {
 	n.topology.Invalidate()
 	if m, changed := ev.Verdict(); changed && !m.Self {
-		if m.Failed() {
-			n.replicas.Participant.NoteFailure()
-		}
 		n.services.MemberChanged(replicas.ServiceMember(m))
 		if old := ev.Old; old != nil && (old.Alive() != m.Alive() || old.Inc != m.Inc) {
 			n.forward.Reset(m.Name)

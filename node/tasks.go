@@ -80,7 +80,7 @@ func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
 		tasks.Go(func() { n.security.Run(ctx) })
 	}
 	tasks.Go(func() { n.replicas.ServeLinks(ctx, n.mesh.Links(), n.security.NewExchange) })
-	tasks.Go(func() { n.incarnations.WatchMembers(ctx, n.memberChanged) })
+	tasks.Go(func() { n.incarnations.WatchMembers(ctx, n.replicas.Participant.NoteFailure, n.memberChanged) })
 	tasks.Go(func() { n.tick(ctx, extend) })
 	tasks.Go(func() { n.directory.Run(ctx) })
 	reaper := peers.Reaper{Directory: n.directory, Remove: n.removeMember, Release: n.ForceLeave, Logger: n.log}

@@ -26,9 +26,10 @@ type deferredEvent struct {
 }
 
 // WatchMembers marks the incarnations of other nodes as alive, failed or closed as
-// the member view changes. It passes each event to applied afterwards, which must not block.
+// the member view changes. It calls failing before it applies a failure, and passes each event to
+// applied afterwards. Neither may block.
 // It runs until ctx is done.
-func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
+func (m *Manager) WatchMembers(ctx context.Context, failing func(), applied func(peers.Event)) {
 	// Incarnations are ordered by their start time. If a member restarts with its clock
 	// set back, its new incarnation is lower than the previous one, and its membership
 	// event looks stale. Keep such events here, and retry them once the previous
@@ -59,6 +60,9 @@ func (m *Manager) WatchMembers(ctx context.Context, applied func(peers.Event)) {
 		view := m.cfg.Directory.View()
 		for ev := range view.ChangesSince(seen) {
 			if member, changed := ev.Verdict(); changed {
+				if member.Failed() && !member.Self {
+					failing()
+				}
 				apply(member)
 			}
 			if ev.New != nil {
