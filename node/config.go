@@ -148,7 +148,7 @@ type Config struct {
 	// Join or Seeds must list every replica, ready or not; one DNS name is enough. While any
 	// listed address does not answer, no group is created. Use Authority to secure the cluster.
 	//
-	// If the replicas have a DataDir but get new names in a rollout, also set LeaveOnStop.
+	// If the replicas have a DataDir but get new names in a rollout, also set HandOver.
 	// Otherwise a stopped replica remains a voter for 5 minutes, and new ones are not ready meanwhile.
 	BootstrapExpect int
 	// SelfHeal lets identical replicas recover from a lost quorum without an operator. It requires
@@ -187,8 +187,8 @@ type Config struct {
 	// TLS while the node has no certificate yet.
 	StartupWait time.Duration
 	// ShutdownTimeout is the deadline for all phases of a shutdown together. Default:
-	// DefaultShutdownTimeout, or 25 s under [Run] for a node without a disk and for a server
-	// with LeaveOnStop.
+	// DefaultShutdownTimeout, or 25 s under [Run] for a node without a disk and for one
+	// with HandOver.
 	ShutdownTimeout time.Duration
 	// ReadyAlone makes the node ready if it reaches no other node within 5 s of its start,
 	// although its data may then be stale or missing. Use it to start a stopped cluster one
@@ -199,9 +199,12 @@ type Config struct {
 	QuietHolds bool
 	// LeaveOnStop makes Stop leave the cluster first. Use it for short-lived nodes, which
 	// would otherwise count as failed members for ReapAfter. If the node cannot leave in
-	// time, it logs the reason and stops anyway. [Run] then returns [ErrHandover] if that leaves
-	// the remaining members without a quorum or without this node's writes.
+	// time, it logs the reason and stops anyway.
 	LeaveOnStop bool
+	// HandOver makes a node with a disk leave under [Run] as one without does: it keeps trying for most of
+	// ShutdownTimeout, which defaults to 25 s. If it fails, and the remaining members lack a quorum or its
+	// writes, Run returns [ErrHandover]. HandOver implies LeaveOnStop.
+	HandOver bool
 	// Disposable marks a node that may vanish at any time, as in an autoscaling group. It implies
 	// LeaveOnStop, and adds "meshkv:disposable" to Roles. If the node fails, the cluster removes it
 	// within seconds, as with [Node.ForceLeave]. Write concerns at other nodes neither count it nor
@@ -442,8 +445,8 @@ func (c Config) complete() (_ Config, errs []error) {
 	if c.ShutdownTimeout < 0 {
 		invalid("--shutdown-timeout must be positive, not %s", c.ShutdownTimeout)
 	}
-	leavingServer := c.Server && c.LeaveOnStop
-	if c.underRun && (c.inMemory() || leavingServer) {
+	c.LeaveOnStop = c.LeaveOnStop || c.HandOver
+	if c.underRun && (c.inMemory() || c.HandOver) {
 		c.ShutdownTimeout = cmp.Or(c.ShutdownTimeout, handoverShutdownTimeout)
 	}
 	c.ShutdownTimeout = cmp.Or(c.ShutdownTimeout, DefaultShutdownTimeout)

@@ -14,8 +14,8 @@ import (
 // ErrHandover is returned by [Run] if a node without a disk has stopped before other nodes took
 // over its Raft replicas or confirmed its eventual writes. Expect it when a whole cluster stops.
 //
-// A node with a disk and [Config.LeaveOnStop] returns it only if it could not leave, and the members
-// that keep running lack a quorum or its writes. Starting the node again restores both.
+// A node with a disk and [Config.HandOver] returns it only if it could not leave, and the members
+// that have not stopped lack a quorum or its writes. Starting the node again restores both.
 var ErrHandover = errors.New("stopped without handing over its data")
 
 const (
@@ -43,7 +43,7 @@ func (n *Node) handsOver() bool {
 	if n.cfg.inMemory() {
 		return n.cfg.underRun && (hasPeers || n.cfg.BootstrapExpect > 1)
 	}
-	return n.cfg.underRun && n.cfg.LeaveOnStop && hasPeers
+	return n.cfg.underRun && n.cfg.HandOver && hasPeers
 }
 
 // handOver leaves the cluster, or reports why it could not.

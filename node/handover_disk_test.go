@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/node"
 )
 
-// runWithDisks calls test with three ready replicas that have a disk and LeaveOnStop.
+// runWithDisks calls test with three ready replicas that have a disk and HandOver.
 func runWithDisks(t *testing.T, test func(t *testing.T, c *nodetest.Cluster, pods []pod)) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
@@ -80,6 +80,24 @@ func TestWholeClusterWithDisksStopsWithoutError(t *testing.T) {
 		}
 		if took := time.Since(began); took > node.DefaultShutdownTimeout {
 			t.Errorf("stopped after %v", took)
+		}
+	})
+}
+
+// Version 0.5 documents that LeaveOnStop alone takes at most 8 s, and only logs a failure.
+func TestFailedLeaveWithoutHandOverIsNoError(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		d.configure = func(cfg *node.Config) {
+			cfg.Durability, cfg.DataDir, cfg.LeaveOnStop = node.DurabilityAsync, t.TempDir(), true
+		}
+		pods := d.runReady(t, "a", "b", "c")
+		c.Net.Isolate("c")
+		began := time.Now()
+		pods[2].terminate()
+		if err := pods[2].wait(); err != nil || time.Since(began) > node.DefaultShutdownTimeout {
+			t.Errorf("got %v after %v", err, time.Since(began))
 		}
 	})
 }

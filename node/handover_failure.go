@@ -30,7 +30,7 @@ func (f handoverFailure) withoutDisk() error {
 }
 
 // withDisk returns the error of Run for a node that keeps its data. It is nil unless the failure
-// harms members that keep running.
+// harms members that have not stopped, which includes failed ones.
 func (f handoverFailure) withDisk(view *peers.View, strong *strongspace.Manager, self string) error {
 	if !slices.ContainsFunc(view.Others(), stays) {
 		return nil

@@ -27,7 +27,7 @@ func (d *deployment) run(t *testing.T, version string, names ...string) (pods []
 		m := d.add(name)
 		m.Config.Meta = map[string]string{"version": version}
 		if d.disks {
-			m.Config.Durability, m.Config.DataDir, m.Config.LeaveOnStop = node.DurabilityAsync, m.Disk.Dir, true
+			m.Config.Durability, m.Config.DataDir, m.Config.HandOver = node.DurabilityAsync, m.Disk.Dir, true
 		}
 		ctx, terminate := context.WithCancel(t.Context())
 		started, exited := make(chan *node.Node, 1), make(chan error, 1)

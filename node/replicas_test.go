@@ -24,7 +24,7 @@ type deployment struct {
 	cluster   *nodetest.Cluster
 	authority string
 	dns       *testnet.Service
-	disks     bool               // run gives each replica a disk and LeaveOnStop
+	disks     bool               // run gives each replica a disk and HandOver
 	configure func(*node.Config) // if not nil, edits the configuration of each new replica
 }
 

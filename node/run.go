@@ -21,7 +21,7 @@ import (
 //     [Config.LeaveOnStop]. A server first moves its Raft replicas to the other servers, and
 //     [Config.ShutdownTimeout] defaults to 25 s for that. If the node stops with data that
 //     no other node has taken over, the error matches [ErrHandover].
-//   - A server with a disk and [Config.LeaveOnStop] gets the same time. If a node with a disk
+//   - A node with a disk and [Config.HandOver] gets the same time. If such a node
 //     fails to leave, the error matches [ErrHandover] only if that harms the remaining members.
 //
 // Run returns the errors of f and of the node. It is no error if f or the startup ended only

@@ -148,6 +148,8 @@ func (n *Node) beginStop(deadline time.Time) {
 			n.log.Warn("failed to leave the cluster; stopping anyway", "err", err)
 			if n.cfg.inMemory() {
 				n.admin.Abandon(leaving)
+			} else if n.cfg.underRun && !n.cfg.HandOver {
+				n.log.Warn("set Config.HandOver to allow more time for leaving, and to make Run report a failure that harms the other members")
 			}
 		}
 	}
@@ -190,7 +192,12 @@ func (n *Node) drain() {
 	defer stopStrong()
 	n.holds.Close(strongCtx)
 	n.services.Close()
-	n.router.Close(strongCtx) // revoke this node's lease sessions first, because that needs an open Raft replica
+	// Revoke this node's lease sessions first, because that needs an open Raft replica. A leader's job
+	// that is slow to return must leave time for the transfer of Raft leaderships.
+	strongEnd, _ := strongCtx.Deadline()
+	revoking, stopRevoking := context.WithTimeout(strongCtx, time.Until(strongEnd)*2/3)
+	defer stopRevoking()
+	n.router.Close(revoking)
 	n.strong.Close(strongCtx)
 	shutdown(n.serve.members, membersPhase, "shutdown interrupted requests from other nodes that did not finish in time")
 	var all []*keyspace.Keyspace
