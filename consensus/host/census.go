@@ -65,11 +65,10 @@ func (h *Host) inventory() (inventory, error) {
 			return inventory{}, fmt.Errorf("read the Raft log of group %s: %w", name, err)
 		}
 		if run != nil {
-			state.HasLeader = run.raft().Leader().ID != ""
-			for _, m := range run.raft().Configuration().Members {
-				if m.Voter {
-					state.Voters = append(state.Voters, m.ID)
-				}
+			st, _ := run.raft().Status() // empty if the replica is closing
+			state.HasLeader = st.Leader.ID != ""
+			for _, v := range st.Voters { // Raft counts a voter even before its promotion is committed
+				state.Voters = append(state.Voters, v.ID)
 			}
 		}
 		if state.Last.Index > 0 {
