@@ -196,3 +196,19 @@ func TestNewReplicasWaitOutLeasesOfClients(t *testing.T) {
 		nodetest.AwaitReady(t, all...)
 	})
 }
+
+func TestPairHealsWithItsData(t *testing.T) {
+	runHealingTest(t, true, func(h *healingTest) {
+		for _, m := range h.old[1:] {
+			m.Crash()
+			h.unlist(m)
+		}
+		nodetest.Settle(time.Minute)
+		second := h.start("x")[0]
+		nodetest.Settle(time.Minute)
+		h.old[0].Crash()
+		h.unlist(h.old[0])
+		h.mustLock(second, time.Minute)
+		awaitValue(h.t, openStrong(h.t, second.Node, "jobs"), "k", "v")
+	})
+}

@@ -85,10 +85,14 @@ func (x *healer) lacksLiveMajority(e Entry) bool {
 // step calls the roll, and recovers the groups that are due. It returns the reason why others are not.
 func (x *healer) step(since time.Time) (waiting string) {
 	h, start := x.h, time.Now()
-	if oldest := start.Add(-maxSeedAge); since.Before(oldest) {
-		since = oldest
+	recent := start.Sub(since) < maxSeedAge
+	if !recent {
+		since = start.Add(-maxSeedAge)
 	}
 	roll, s := x.callRoll(since)
+	if recent && roll.Listed == nil { // the first look-up is in progress
+		return ""
+	}
 	d := x.machine.Step(start, time.Now(), h.ReplicaID(), roll)
 	if len(d.Recover) == 0 {
 		return d.Waiting

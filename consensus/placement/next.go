@@ -440,7 +440,11 @@ func (pl *planner) grow() Action {
 		return pl.wait(Settling, left)
 	}
 	spares := pl.spares()
-	target := roundDownToOdd(min(pl.k.Voters, have+len(spares)))
+	possible := min(pl.k.Voters, have+len(spares))
+	target := roundDownToOdd(possible)
+	if pl.Pairs && possible == 2 {
+		target = possible
+	}
 	if target <= have {
 		return Action{Why: NoSpare}
 	}

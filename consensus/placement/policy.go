@@ -28,6 +28,9 @@ type Policy struct {
 	// command, even if the number is even or below the desired count. This gives the
 	// operator time for the next command. Default 10 min.
 	Settle time.Duration
+	// Pairs lets a group grow from one voter to two. That tolerates no failure either, but leaves a
+	// replica from which the group can heal.
+	Pairs bool
 	// CaughtUp is the maximum lag, in log entries, at which a learner is promoted.
 	// Default 256.
 	CaughtUp uint64

@@ -1,6 +1,7 @@
 // Command agent is the skeleton of a monitoring daemon. Its identical replicas form a secured
 // cluster, divide a list of targets among themselves, keep a route to each other, and elect a
-// leader that writes a report. They have no disks, and recover from any crash without an operator.
+// leader that writes a report. They have no disks, and recover from crashes without an operator.
+// If none survives, three must be running before a leader is elected again.
 //
 // Create a CA with "meshkv ca init", and start three or more replicas with CA_FILE set to its
 // authority.pem, and PEERS to NAME:7950, where the DNS name resolves to all of them.

@@ -41,6 +41,10 @@ var podSweeps = map[string]podSweep{
 		"open servers=3 agents=0 expect=3 partition:1 crash:2 restart wait:%d heal",
 		[]int{45000}, []int{10000, 25000, 45000},
 	},
+	"a crash during a promotion": {
+		"open servers=5 agents=0 expect=5 lag:8494 crash:28+silent wait:3687 restart wait:19420 pause:17+leader omit:17 reconcile+same-name+oldest wait:16774 resume wait:%d crash:24+silent",
+		[]int{1055}, []int{500, 1055, 2000, 3000},
+	},
 	"one old pod returns": {
 		"open servers=3 agents=0 expect=3 partition:7 omit:7 reconcile wait:20000 crash:3+silent reconcile wait:%d heal",
 		[]int{0, 10000}, []int{0, 2000, 5000, 10000, 30000},

@@ -2,14 +2,18 @@ package healing
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 )
 
 const (
-	// MinWait is how long the evidence must hold at least. It covers a lease of the default TTL that no
+	// MinWait is the least time between the first proof of a loss and the recovery.
+	// It covers a lease of the default TTL that no
 	// survivor knows of, and seeds that list a new replica late.
 	MinWait = 15 * time.Second
+	// stableTime is how long the same servers must have answered, so that all that act have the same roll call.
+	stableTime = 5 * time.Second
 	// turn is the delay between the servers, so that one of them normally heals alone.
 	turn = 3 * time.Second
 )
@@ -25,32 +29,36 @@ type Decision struct {
 // A Machine tracks for how long the roll calls of one server have proved that a group is lost.
 // The zero value is ready to use.
 type Machine struct {
-	servers []string             // the IDs that have answered the last roll call
-	due     map[string]time.Time // by group ID: when its last lease has expired
+	servers []string  // the IDs that have answered the last roll call, if it was complete
+	stable  time.Time // when they have answered for stableTime
+	// due holds, by group ID, when the last lease has expired. A voter that is gone stays gone, so
+	// only a roll call in which the group has a majority removes it.
+	due map[string]time.Time
 }
 
 // Step takes a roll call that the server with the replica ID self has started at start, and finished at now.
 func (m *Machine) Step(start, now time.Time, self string, r *RollCall) (d Decision) {
-	earlier, servers := m.due, r.serverIDs()
-	if !slices.Equal(servers, m.servers) { // servers that act at once must have the same roll call
-		earlier = nil
-	}
-	m.servers, m.due = servers, nil
+	maps.DeleteFunc(m.due, func(group string, _ time.Time) bool { return !slices.Contains(r.Lost, group) })
 	if len(r.Lost) == 0 {
+		m.servers = nil
 		return d
 	}
 	if d.Waiting = r.Obstacle(); d.Waiting != "" {
+		m.servers = nil
 		return d
 	}
-	m.due = make(map[string]time.Time)
-	delay := time.Duration(slices.Index(servers, self)) * turn
+	if servers := r.serverIDs(); !slices.Equal(servers, m.servers) {
+		m.servers, m.stable = servers, now.Add(stableTime)
+	}
+	if m.due == nil {
+		m.due = make(map[string]time.Time)
+	}
+	delay := time.Duration(slices.Index(m.servers, self)) * turn
 	for _, group := range r.Lost {
-		due, proven := earlier[group]
-		if !proven {
-			due = now.Add(max(r.Leases, MinWait))
+		if _, proven := m.due[group]; !proven {
+			m.due[group] = now.Add(max(r.Leases, MinWait))
 		}
-		m.due[group] = due
-		if left := due.Add(delay).Sub(start); left > 0 {
+		if left := max(m.due[group].Sub(start), m.stable.Sub(start)) + delay; left > 0 {
 			d.Waiting = fmt.Sprintf("a majority of the voters is gone, but their leases may last another %s", left.Round(time.Second))
 		} else {
 			d.Recover = append(d.Recover, group)

@@ -36,7 +36,7 @@ type bootstrapGate struct {
 	m                *Manager
 	newCA, fixedPort bool      // from ServerConfig
 	awaitsLeases     bool      // see candidates
-	completeSince    time.Time // since when listCandidates has succeeded, or zero
+	leasesEnd        time.Time // zero until listCandidates has succeeded
 	lastBlocked      time.Time // when checkPeersAsked last returned an error
 }
 

@@ -16,14 +16,14 @@ import (
 // hold a lease of theirs, so servers that heal wait as long as for a lost quorum.
 func (g *bootstrapGate) candidates() (servers []string, err error) {
 	servers, err = g.listCandidates()
-	switch {
-	case err != nil:
-		g.completeSince = time.Time{}
-		return nil, err
-	case g.completeSince.IsZero():
-		g.completeSince = time.Now()
+	if err != nil || !g.awaitsLeases {
+		return servers, err
 	}
-	if g.awaitsLeases && time.Since(g.completeSince) < healing.MinWait {
+	if g.leasesEnd.IsZero() {
+		g.leasesEnd = time.Now().Add(healing.MinWait)
+		g.m.cfg.Logger.Info("found no earlier cluster; waiting for the leases that its clients may still hold before creating the first Raft group", "wait", healing.MinWait)
+	}
+	if time.Now().Before(g.leasesEnd) {
 		return nil, host.ErrDiscovering
 	}
 	return servers, nil

@@ -116,7 +116,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 	cfg := host.Config{
 		HistoryRetention: c.HistoryRetention,
 		Removed:          c.Removed,
-		Policy:           placement.Policy{ReplaceAfter: replaceAfter},
+		Policy:           placement.Policy{ReplaceAfter: replaceAfter, Pairs: c.Heals},
 
 		Name:         m.cfg.Name,
 		Zone:         c.Zone,
