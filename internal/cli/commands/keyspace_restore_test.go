@@ -362,7 +362,7 @@ func changeSettingsWhileCutOff(t *testing.T, test func(s shell, has func(client.
 		s.do("put ks/a 1", "keyspace set ks --max-keys 5 --rate 7")
 		nodetest.Settle(10 * time.Second)
 		bed.cutOff("a2", "a1")
-		edge.do("keyspace set ks --max-keys none --rate none --max-value 50 --history 48h")
+		edge.do("keyspace set ks --max-keys 6", "keyspace set ks --max-keys none --rate none --max-value 50 --history 48h")
 		s.do("keyspace set ks --rate 100", "keyspace rm ks")
 		bed.cluster.Net.Heal()
 		nodetest.Settle(5 * time.Minute)

@@ -21,10 +21,13 @@ import (
 // are both kept. Resetting a setting deletes its key; a concurrent change of the same
 // setting survives that delete.
 
-// resetPrefix and the name of a setting make the key that records a reset. A removal deletes all settings
-// too, so only this record shows that it has missed a reset. The record has the former value, and sorts before
-// the settings, which override it.
+// resetPrefix and the name of a setting make the key that records the hashes of its last former values. A removal
+// deletes all settings too, so only this record shows that it has missed a reset. The record sorts before the
+// settings, which override it.
 const resetPrefix = "-"
+
+// maxFormerValues limits the hashes in that record.
+const maxFormerValues = 16
 
 // erasureSetting is not a setting of users. It gets a new random value whenever a keyspace's
 // history is turned off.
@@ -69,7 +72,7 @@ func (r *Registry) settingsOver(ctx context.Context, id holdings.ID, s client.Ke
 		}
 		name, isReset := strings.CutPrefix(strings.TrimPrefix(e.Key, prefix), resetPrefix)
 		if isReset {
-			resetSetting(&s, name, string(e.Value))
+			resetSetting(&s, name, strings.Fields(string(e.Value)))
 		} else if !decodeSetting(&s, name, string(e.Value)) {
 			r.drops.Add("setting_not_understood")
 		}
@@ -117,7 +120,7 @@ func CheckSettings(change *client.SettingsChange) error {
 
 // ChangeSettings writes each setting that the given change specifies, one at a time.
 // The caller must have validated the change with [CheckSettings].
-func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *client.SettingsChange) (err error) {
+func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *client.SettingsChange) error {
 	if change.Frozen != nil && !*change.Frozen {
 		if err := r.prepareThaw(ctx, id); err != nil {
 			return err
@@ -125,28 +128,35 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 	}
 	texts := encodeSettings(change)
 	for _, setting := range slices.Sorted(maps.Keys(texts)) {
-		if text := texts[setting]; text == "" {
-			err = r.reset(ctx, id, setting)
-		} else {
-			_, err = r.ks.Put(ctx, settingKey(id, setting), []byte(text), nil)
-		}
-		if err != nil {
+		if err := r.changeSetting(ctx, id, setting, texts[setting]); err != nil {
 			return fmt.Errorf("change setting %s of keyspace %s: %w", setting, id.Name, err)
 		}
 	}
 	return nil
 }
 
-func (r *Registry) reset(ctx context.Context, id holdings.ID, setting string) error {
+// changeSetting resets the setting if text is empty.
+func (r *Registry) changeSetting(ctx context.Context, id holdings.ID, setting, text string) (err error) {
 	key := settingKey(id, setting)
-	if e, err := r.ks.Get(ctx, key, nil); err == nil && r.level() >= protocol.ResetRecords {
-		if _, err := r.ks.Put(ctx, settingKey(id, resetPrefix+setting), e.Value, nil); err != nil {
+	old, err := r.ks.Get(ctx, key, nil)
+	if err == nil && string(old.Value) != text && setting != erasureSetting && r.level() >= protocol.ResetRecords {
+		recordKey := settingKey(id, resetPrefix+setting)
+		record, _ := r.ks.Get(ctx, recordKey, nil) // empty if there is none
+		former := append(strings.Fields(string(record.Value)), hashSetting(string(old.Value)))
+		former = former[max(0, len(former)-maxFormerValues):]
+		if _, err := r.ks.Put(ctx, recordKey, []byte(strings.Join(former, " ")), nil); err != nil {
 			return err
 		}
 	}
-	_, err := r.ks.Delete(ctx, key, nil)
+	if text == "" {
+		_, err = r.ks.Delete(ctx, key, nil)
+	} else {
+		_, err = r.ks.Put(ctx, key, []byte(text), nil)
+	}
 	return err
 }
+
+func hashSetting(text string) string { return strconv.FormatUint(xxhash.Sum64String(text), 16) }
 
 // Configured returns the keyspaces that have settings, including removed ones.
 func (r *Registry) Configured(ctx context.Context) (ids []holdings.ID) {
@@ -238,22 +248,23 @@ func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
 	return true
 }
 
-// resetSetting gives the named setting its default, if it still has the former value.
-func resetSetting(s *client.KeyspaceSettings, name, former string) {
-	before := *s
-	decodeSetting(&before, name, former)
-	switch number := numberOf(s, name); {
-	case before != *s:
+// resetSetting gives the named setting its default, if the hash of its value is among former.
+func resetSetting(s *client.KeyspaceSettings, name string, former []string) {
+	reset, text := *s, ""
+	switch number := numberOf(&reset, name); {
 	case name == "frozen":
-		s.Frozen = false
+		text, reset.Frozen = strconv.FormatBool(s.Frozen), false
 	case name == "schema":
-		s.Schema = ""
+		text, reset.Schema = s.Schema, ""
 	case name == "order":
-		s.Order = ""
+		text, reset.Order = string(s.Order), ""
 	case name == "history":
-		s.History = ""
+		text, reset.History = s.History, ""
 	case number != nil:
-		*number = 0
+		text, *number = strconv.FormatInt(*number, 10), 0
+	}
+	if slices.Contains(former, hashSetting(text)) {
+		*s = reset
 	}
 }
 
