@@ -87,6 +87,10 @@ var ErrOtherCluster = errors.New("another cluster")
 func (m *Mesh) Seeds() []SeedStatus {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	var listed []string
+	for _, s := range m.roster.seeds {
+		listed = append(listed, m.roster.addressesOf(s)...)
+	}
 	out := make([]SeedStatus, 0, len(m.roster.seeds))
 	for _, s := range m.roster.seeds {
 		st := SeedStatus{Addr: s.addr, Reached: m.roster.seedReached(s)}
@@ -101,7 +105,7 @@ func (m *Mesh) Seeds() []SeedStatus {
 			st.Silent = addrs[i]
 		}
 		st.Partial = st.Reached && st.Silent != ""
-		st.Replicas = strings.Join(s.withoutAliases(m.roster, addrs), " ")
+		st.Replicas = strings.Join(s.withoutAliases(m.roster, addrs, listed), " ")
 		st.Self = len(addrs) > 0 && !slices.ContainsFunc(addrs, foreign)
 		if !st.Reached && s.err != nil {
 			st.Problem, st.Err = s.err.Error(), s.err
@@ -159,13 +163,13 @@ func (s *seed) memberAt(r *roster, addr string) (m Member, ok bool) {
 	return m, false
 }
 
-// withoutAliases implements SeedStatus.Replicas. The address of a load balancer stays, because the
-// seed does not list the member behind it.
-func (s *seed) withoutAliases(r *roster, addrs []string) []string {
+// withoutAliases implements SeedStatus.Replicas. listed has the addresses of all seeds. That of a load
+// balancer stays, because the member behind it is not listed.
+func (s *seed) withoutAliases(r *roster, addrs, listed []string) []string {
 	return slices.DeleteFunc(slices.Clone(addrs), func(addr string) bool {
 		inc, answered := s.processes[addr]
 		m, ok := s.memberAt(r, addr)
-		return ok && answered && m.Inc == inc && m.Addr != addr && slices.Contains(addrs, m.Addr)
+		return ok && answered && m.Inc == inc && m.Addr != addr && slices.Contains(listed, m.Addr)
 	})
 }
 

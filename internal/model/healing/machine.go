@@ -32,8 +32,9 @@ type Machine struct {
 	servers []string  // the IDs that have answered the last roll call, if it was complete
 	stable  time.Time // when they have answered for stableTime
 	// due holds, by group ID, when the last lease has expired. A voter that is gone stays gone, so
-	// only a roll call in which the group has a majority removes it.
-	due map[string]time.Time
+	// a replica that restarts does not prolong the wait.
+	due    map[string]time.Time
+	listed []string // the addresses in the last complete roll call
 }
 
 // Step takes a roll call that the server with the replica ID self has started at start, and finished at now.
@@ -45,8 +46,12 @@ func (m *Machine) Step(start, now time.Time, self string, r *RollCall) (d Decisi
 	}
 	if d.Waiting = r.Obstacle(); d.Waiting != "" {
 		m.servers = nil
+		if slices.ContainsFunc(r.Listed, func(addr string) bool { return !slices.Contains(m.listed, addr) }) {
+			clear(m.due) // the seeds may have been late to list a voter
+		}
 		return d
 	}
+	m.listed = r.Listed
 	if servers := r.serverIDs(); !slices.Equal(servers, m.servers) {
 		m.servers, m.stable = servers, now.Add(stableTime)
 	}

@@ -28,6 +28,24 @@ func TestObstacle(t *testing.T) {
 	}
 }
 
+func TestOnlyNewSilentAddressRestartsTheWait(t *testing.T) {
+	for silent, heals := range map[string]bool{"2": true, "3": false} {
+		complete := RollCall{Listed: []string{"1", "2"}, Members: []Member{{"a", "1", true, "a/1", true}, {"b", "2", true, "b/1", true}}, Lost: []string{"g"}}
+		incomplete := RollCall{Listed: []string{"1", silent}, Members: complete.Members[:1], Lost: complete.Lost}
+		var m Machine
+		step := func(at time.Duration, r *RollCall) Decision {
+			now := time.Time{}.Add(at)
+			return m.Step(now, now, "a/1", r)
+		}
+		step(0, &complete)
+		step(time.Minute, &incomplete)
+		step(time.Minute+time.Second, &complete)
+		if d := step(time.Minute+time.Second+stableTime, &complete); (len(d.Recover) > 0) != heals {
+			t.Errorf("after address %s was silent: got %+v", silent, d)
+		}
+	}
+}
+
 // A process is a replica in the model. A voter keeps its vote while it is paused.
 type process struct {
 	id, addr      string
