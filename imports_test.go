@@ -42,7 +42,7 @@ var layers = [][]string{
 	// The one exception to the directory tree: these rules are shared by the router and
 	// by released APIs that work without a router.
 	{"/node/internal/missing", "/node/internal/strongwrite"},
-	{"/internal/services...", "/internal/backup...", "/internal/startup"},
+	{"/internal/services...", "/internal/backup...", "/internal/scratch", "/internal/startup"},
 	{"/internal/format..."},
 	{"/keyspace...", "/ui"},
 	{"/consensus...", "/gossip..."},

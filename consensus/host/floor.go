@@ -18,9 +18,9 @@ type EpochRequest struct {
 	Now     time.Time       `json:"now"`                // the requesting server's wall clock
 	AtLeast uint64          `json:"at_least,omitempty"` // lower bound that the operator set, or 0
 	Seen    placement.Floor `json:"seen,omitzero"`      // the highest counter in a restored backup, and the backup's time
-	// Rival means that Seen is the floor of another placement table. The request then creates no keyspace, does
+	// AfterSplit means that Seen is the floor of another placement table. The request then creates no keyspace, does
 	// nothing to one whose floor is as high, and otherwise sets a floor that retires its locks.
-	Rival bool `json:"rival,omitempty"`
+	AfterSplit bool `json:"after_split,omitempty"`
 }
 
 // floorAbove returns the value (a floor) from which revisions, fencing tokens and lease
@@ -97,11 +97,11 @@ func (h *Host) raiseFloor(ctx context.Context, s Spec) (Entry, error) {
 			return k, nil // a retry of this request
 		}
 		known, _ := h.Entry(s.Name)
-		if s.Epoch.Rival && max(k.Floor.Value, known.Keyspace.LogFloor.Value) >= s.Epoch.Seen.Value {
+		if s.Epoch.AfterSplit && max(k.Floor.Value, known.Keyspace.LogFloor.Value) >= s.Epoch.Seen.Value {
 			return k, nil
 		}
 		k.Floor, err = s.Epoch.floorAbove(k, known.Keyspace)
-		if s.Epoch.Rival {
+		if s.Epoch.AfterSplit {
 			k.Floor.Time = 0
 		}
 		return k, err
@@ -127,7 +127,7 @@ func (h *Host) createWithEpoch(ctx context.Context, s Spec) (Entry, error) {
 	if err != nil {
 		return Entry{}, err
 	}
-	if absent := !existed || old.Keyspace.Removed; absent && !s.Epoch.Rival {
+	if absent := !existed || old.Keyspace.Removed; absent && !s.Epoch.AfterSplit {
 		if _, err := h.create(ctx, s); err != nil {
 			return Entry{}, err
 		}

@@ -1,11 +1,13 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -19,6 +21,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/strongkv"
+	"github.com/meshkv/meshkv/internal/scratch"
 )
 
 // snapshotChunk is the number of snapshot bytes in one message.
@@ -55,13 +58,13 @@ func (s *maintenanceService) Snapshot(_ *pb.SnapshotRequest, stream grpc.ServerS
 	case <-ctx.Done():
 		return grpcError(ctx.Err())
 	}
-	dir, err := os.MkdirTemp("", "meshkv-snapshot")
+	dir, err := scratch.New("snapshot", cmp.Or(s.opts.Logger, slog.New(slog.DiscardHandler)))
 	if err != nil {
 		return grpcError(err)
 	}
-	defer os.RemoveAll(dir)
+	defer dir.Remove() // after a failure, the next start deletes it
 	var revision uint64
-	path := filepath.Join(dir, "db")
+	path := filepath.Join(dir.Path(), "db")
 	for range maxRestarts { // start over if the snapshot's revision is compacted while its pages are being read
 		if revision, err = s.store(ctx).copyTo(ctx, path); !errors.Is(err, client.ErrCompacted) {
 			break

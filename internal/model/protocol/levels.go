@@ -54,7 +54,7 @@ const (
 	RestoreMarks    = 7 // the keepers of a history understand the mark of a restore in a write's author
 	RemovedHandover = 7 // nodes take the files of removed keyspaces from a node that leaves
 	RenewedMarks    = 7 // repairs know program.RenewedMark
-	RivalFloors     = 7 // servers raise a floor above that of another placement table
+	SplitFloors     = 7 // servers raise a floor above that of another placement table
 	ResetRecords    = 7 // the keyspace registry records the reset of a setting
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/scratch"
 	"github.com/meshkv/meshkv/node/internal/peers"
-	"github.com/meshkv/meshkv/node/internal/scratch"
 )
 
 const logDir = "history"

@@ -26,7 +26,7 @@ import (
 // is its claim. From the claims, every node chooses the same table, and ignores the
 // entries of all other tables. A server whose table was not chosen is fenced: it is not
 // ready, and its replicas serve no client. Fencing deletes nothing, and ends if the
-// choice changes. Only a server that heals then discards its table; see rivals.go.
+// choice changes. Only a server that heals then discards its table; see split.go.
 
 const (
 	// conflictInterval is how often the choice is reevaluated during a conflict.

@@ -17,9 +17,9 @@ import (
 	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/scratch"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
-	"github.com/meshkv/meshkv/node/internal/scratch"
 	"github.com/meshkv/meshkv/node/strong"
 )
 

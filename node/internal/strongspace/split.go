@@ -90,10 +90,10 @@ func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
 	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
 	defer cancel()
 	for name, floor := range m.ExceededFloors() {
-		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.RivalFloors {
+		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.SplitFloors {
 			return true
 		}
-		e, err := h.StartEpoch(ctx, host.Spec{Name: name}, host.EpochRequest{Now: m.now(), Seen: floor, Rival: true})
+		e, err := h.StartEpoch(ctx, host.Spec{Name: name}, host.EpochRequest{Now: m.now(), Seen: floor, AfterSplit: true})
 		if err != nil {
 			m.cfg.Logger.Debug("failed to raise the fencing tokens above those of another placement table; will retry", "keyspace", name, "err", err)
 			return true
