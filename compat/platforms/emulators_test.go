@@ -4,6 +4,7 @@ package platforms
 
 import (
 	"bytes"
+	"debug/pe"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,14 +27,19 @@ func windows(t *testing.T) string {
 	t.Setenv("GOOS", "windows")
 	binary := build(t)
 	startWine(t)
-	code, err := os.ReadFile(binary)
+	image, err := os.ReadFile(binary)
 	must(t, err)
+	file, err := pe.NewFile(bytes.NewReader(image))
+	must(t, err)
+	text := file.Section(".text") // the tables in other sections may have the same bytes
+	code := image[text.Offset : text.Offset+text.Size]
 	// Go opens a UDP socket with two ioctls. Wine 8 lacks SIO_UDP_NETRESET, so this copy repeats SIO_UDP_CONNRESET instead.
 	netReset, connReset := []byte{0xbb, 0x0f, 0, 0, 0x98}, []byte{0xbb, 0x0c, 0, 0, 0x98} // MOVL $ioctl, BX
 	if n := bytes.Count(code, netReset); n != 1 {
 		t.Fatalf("the binary loads SIO_UDP_NETRESET %d times, want once; adapt this test to the version of Go", n)
 	}
-	must(t, os.WriteFile(binary+".exe", bytes.Replace(code, netReset, connReset, 1), 0o700))
+	copy(code[bytes.Index(code, netReset):], connReset)
+	must(t, os.WriteFile(binary+".exe", image, 0o700))
 	return wrap(t, "wine", binary+".exe")
 }
 
