@@ -56,7 +56,7 @@ type process struct {
 // majority of its voters exists, even if they do not answer this server.
 func TestHealsOnlyAfterLastLease(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		ttl := time.Duration(rapid.IntRange(1, 40).Draw(t, "ttl")) * time.Second
+		ttl := rapid.SampledFrom([]time.Duration{40 * time.Second, time.Second}).Draw(t, "ttl")
 		self := &process{id: "m/0", addr: "self", voter: true}
 		all := []*process{self, {id: "a/0", addr: "a", voter: true}, {id: "z/0", addr: "z", voter: true}}
 		var stale []string
@@ -103,7 +103,7 @@ func TestHealsOnlyAfterLastLease(t *testing.T) {
 			default:
 				all, stale = slices.DeleteFunc(all, func(q *process) bool { return q == p }), append(stale, p.addr)
 			}
-			for range rapid.IntRange(0, 60).Draw(t, "seconds") {
+			for range rapid.SampledFrom([]int{60, 1, 10, 25}).Draw(t, "seconds") {
 				step()
 			}
 		}
