@@ -7,7 +7,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/storage"
 )
 
 // BeginErasure removes the expired cells of key, which would otherwise stay live for a while. It
@@ -83,13 +82,6 @@ func (u Undo) DropLater(now time.Time) (contents client.Watch, drop func(context
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	contents = k.newContentsWatch(now)
-	_ = k.teardown(func(*storage.Writer) (storage.Ticket, error) { return k.ticket, nil }) // returns that nil
-	return contents, func(ctx context.Context) error {
-		var ticket storage.Ticket
-		var err error
-		if k.env.Writer != nil {
-			ticket, err = k.deleteFromStore(k.env.Writer)
-		}
-		return k.awaitDrop(ctx, ticket, err)
-	}
+	_ = k.teardown(k.keepInStore) // cannot fail
+	return contents, k.dropClosed
 }

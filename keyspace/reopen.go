@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -32,7 +33,7 @@ func (k *Keyspace) Reopen(now time.Time, id string) (*Keyspace, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.env.rememberLastDot(id, k.rep.Replica())
-	return k.replaceWith(now, id, storage.KeyspaceState{Cells: k.rep.Remains(), Clock: crdt.NewClock()})
+	return k.replaceWith(now, id, storage.KeyspaceState{Cells: k.rep.Remains(), Clock: crdt.NewClock()}, false)
 }
 
 // Touched reports whether this replica has ever seen a write.
@@ -64,6 +65,17 @@ func (k *Keyspace) Advance(now time.Time, id string, empty bool) (next *Keyspace
 // writes if writers is nil. Peers may have those writes too, provided that they move them to the
 // same ID.
 func (k *Keyspace) AdvanceWriters(now time.Time, id string, empty bool, writers []crdt.Inc) (next *Keyspace, err error) {
+	return k.advance(now, id, empty, writers, false)
+}
+
+// AdvanceLater is like [Keyspace.AdvanceWriters], but leaves the old replica in the store until the
+// caller calls drop, so that what has not moved can be saved first.
+func (u Undo) AdvanceLater(now time.Time, id string, empty bool, writers []crdt.Inc) (next *Keyspace, drop func(context.Context) error, err error) {
+	next, err = u.k.advance(now, id, empty, writers, true)
+	return next, u.k.dropClosed, err
+}
+
+func (k *Keyspace) advance(now time.Time, id string, empty bool, writers []crdt.Inc, keepStored bool) (next *Keyspace, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.rep.Replica()
@@ -78,29 +90,38 @@ func (k *Keyspace) AdvanceWriters(now time.Time, id string, empty bool, writers 
 		}
 	}
 	if !empty && len(writersOf(st.Clock))+len(st.Cells) == 0 {
-		if k.dropped {
+		switch {
+		case k.dropped:
 			return nil, nil
+		case keepStored:
+			return nil, k.teardown(k.keepInStore)
 		}
 		return nil, k.teardown(k.deleteFromStore)
 	}
 	if moves(r.Inc()) {
 		k.env.rememberLastDot(id, r)
 	}
-	next, err = k.replaceWith(now, id, st)
+	next, err = k.replaceWith(now, id, st, keepStored)
 	if err == nil { // keep existing consistency tokens valid
 		next.tokens.replicaID, next.tokens.version = k.tokens.replicaID, k.tokens.version+1
 	}
 	return next, err
 }
 
-// replaceWith closes the keyspace and opens a new one with the given id and state. The
-// caller must hold k.mu.
-func (k *Keyspace) replaceWith(now time.Time, id string, st storage.KeyspaceState) (*Keyspace, error) {
+// replaceWith closes the keyspace and opens a new one with the given id and state. If keepStored is
+// true, the store then has both. The caller must hold k.mu.
+func (k *Keyspace) replaceWith(now time.Time, id string, st storage.KeyspaceState, keepStored bool) (*Keyspace, error) {
 	if k.dropped {
 		return nil, fmt.Errorf("%w: this node no longer holds keyspace %s", client.ErrUnavailable, k.name)
 	}
 	ch := crdt.Changes{Added: st.Cells, Clock: st.Clock.Incs(), PendingAdded: slices.Collect(st.Pending.All())}
-	if err := k.teardown(func(w *storage.Writer) (storage.Ticket, error) { return w.Replace(k.id, id, &ch, st.Clock) }); err != nil {
+	write := func(w *storage.Writer) (storage.Ticket, error) {
+		if keepStored {
+			return w.Append(id, &ch, st.Clock)
+		}
+		return w.Replace(k.id, id, &ch, st.Clock)
+	}
+	if err := k.teardown(write); err != nil {
 		return nil, fmt.Errorf("reopen keyspace %s: %w", k.name, err)
 	}
 	next := open(id, k.origin, k.env, st, now)

@@ -19,7 +19,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// DropEventual implements replicas.Config.OnRemove. The replica stays in the store until its files are on
+// DropEventual implements replicas.RemovalHandler. The replica stays in the store until its files are on
 // disk, so after a crash it is saved again.
 //
 // A keeper saves a copy and all cells. Any other replica saves only what the removal had not seen.
@@ -54,9 +54,7 @@ func (k *Keeper) DropEventual(id holdings.ID, ks *keyspace.Keyspace) (awaitDrop 
 		if rm := k.cfg.Registry.Removal(g); log != nil && rm != nil && at.writes >= rm.Writes {
 			k.cfg.History.EndEventual(rm, log, k.droppedCells(replica))
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
-		defer cancel()
-		return drop(ctx)
+		return dropSaved(ctx, drop)
 	}
 }
 
@@ -65,23 +63,32 @@ func (k *Keeper) keeps(g system.Generation, ks *keyspace.Keyspace) bool {
 	return ks.Settings().HistoryRetention() != 0 && !system.IsReadOnly(g.Name) && k.destroyer(g) == nil
 }
 
-// SaveMoved implements replicas.Config.OnMove. Only values move to the next generation, so a restore needs
-// this replica's late writes for their deletes.
-func (k *Keeper) SaveMoved(id holdings.ID, ks *keyspace.Keyspace) (save func(context.Context) error) {
+// DropMoved implements replicas.RemovalHandler. Only values move to the next generation, so a restore needs
+// this replica's late writes for their deletes. After a crash, DropEventual gets the replica instead.
+func (k *Keeper) DropMoved(id holdings.ID, ks *keyspace.Keyspace, drop func(context.Context) error) (awaitDrop func(context.Context) error) {
 	g := system.Generation{Name: id.Name, Mode: client.ModeEventual, Number: id.Gen}
 	replica, seen := ks.Undo(), k.cfg.Registry.Seen(g)
 	cells, clock := replica.DroppedCells(k.cfg.Now())
 	f := file{g, original.CellsName(clock, false)}
 	if !k.keeps(g, ks) || !k.hasLateWrites(replica, clock, seen) || !k.store.begin(f) {
-		return nil
+		return drop
 	}
-	return func(context.Context) error {
+	k.busy.Add(1)
+	return func(ctx context.Context) error {
+		defer k.busy.Add(-1)
 		at := position{writes: writesOf(clock, seen), erased: k.lastErasure(g, replica)}
 		k.save(f, at, func(w io.Writer) error {
 			return original.WriteCells(w, clock, cells.Next, cmp.Or(seen, crdt.NewClock()))
 		})
-		return nil
+		return dropSaved(ctx, drop)
 	}
+}
+
+// dropSaved calls drop with a timeout of its own, because saving may have used up that of ctx.
+func dropSaved(ctx context.Context, drop func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
+	defer cancel()
+	return drop(ctx)
 }
 
 // droppedCells yields copies of the cells of a closed replica.

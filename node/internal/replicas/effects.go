@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -123,7 +122,9 @@ func (s *Set) execute(now time.Time, e holdings.Effect, ks *keyspace.Keyspace, o
 		r := s.Get(e.ID.Name)
 		r.Keyspace.SetProvisional(r.claimed.Load())
 	case holdings.Move:
-		return s.moveProvisional(now, e, nil), nil
+		return s.moveProvisional(e, func(ks *keyspace.Keyspace, id string, empty bool) (*keyspace.Keyspace, error) {
+			return ks.Advance(now, id, empty)
+		}), nil
 	case holdings.Refuse:
 		out.refused = e.Why
 		switch e.Why {
@@ -230,17 +231,17 @@ func (s *Set) drop(id holdings.ID, ks *keyspace.Keyspace, removed bool) (awaitDr
 // moveProvisional moves the writes of a provisional keyspace to a new ID. The node
 // created the keyspace before it had learned from a peer which keyspaces exist. It has
 // now learned that an earlier keyspace of that name was removed, so the ID that it
-// chose is obsolete. Unless writers is nil, only the writes of those incarnations move.
-func (s *Set) moveProvisional(now time.Time, e holdings.Move, writers []crdt.Inc) task {
+// chose is obsolete. advance is keyspace.Keyspace.Advance, or a variant of it.
+func (s *Set) moveProvisional(e holdings.Move, advance func(ks *keyspace.Keyspace, id string, empty bool) (*keyspace.Keyspace, error)) task {
 	r, id := s.Get(e.ID.Name), holdings.ID{Name: e.ID.Name, Gen: e.Later.Generation}
 	if e.Later.Removed && !r.Keyspace.Touched() {
 		// There is nothing to move, so mark the replica as removed, which ends its
 		// watches with the right error. If a write races with this check,
-		// Keyspace.AdvanceWriters below still preserves the write.
+		// advance still preserves the write.
 		r.removed.Store(true)
 		r.gone.Store(true)
 	}
-	ks, err := r.Keyspace.AdvanceWriters(now, id.String(), !e.Later.Removed, writers)
+	ks, err := advance(r.Keyspace, id.String(), !e.Later.Removed)
 	if err != nil {
 		s.log.Error("the keyspace was removed or re-created while this node was out of contact with the cluster, and moving this node's writes to the new keyspace failed", "keyspace", e.ID.Name, "err", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/reconcile"
 	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -305,12 +306,15 @@ func (s *Set) moveClaimed(ctx context.Context, name string, l holdings.Life) boo
 	}
 	now := s.cfg.Now()
 	s.apply(now, holdings.Recall{Name: name, Life: l}, nil)
-	moved := s.moveProvisional(now, holdings.Move{ID: r.ID, Later: l}, writers)
+	var drop func(context.Context) error
+	moved := s.moveProvisional(holdings.Move{ID: r.ID, Later: l}, func(ks *keyspace.Keyspace, id string, empty bool) (next *keyspace.Keyspace, err error) {
+		next, drop, err = ks.Undo().AdvanceLater(now, id, empty, writers)
+		return next, err
+	})
 	if h := s.Subscribers.removal; h != nil {
-		if save := h.SaveMoved(r.ID, r.Keyspace); save != nil {
-			s.AwaitDropsInBackground([]func(context.Context) error{save})
-		}
+		drop = h.DropMoved(r.ID, r.Keyspace, drop)
 	}
+	s.AwaitDropsInBackground([]func(context.Context) error{drop})
 	s.apply(now, moved.in, moved.ks)
 	return true
 }

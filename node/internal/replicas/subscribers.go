@@ -18,9 +18,9 @@ type Subscribers struct {
 type RemovalHandler interface {
 	// DropEventual must do what keyspace.Keyspace.Drop does.
 	DropEventual(holdings.ID, *keyspace.Keyspace) (awaitDrop func(context.Context) error)
-	// SaveMoved receives a closed replica after its claimed writes have moved to a later
-	// generation. The result, unless nil, runs in the background.
-	SaveMoved(holdings.ID, *keyspace.Keyspace) (save func(context.Context) error)
+	// DropMoved receives a closed replica whose claimed writes have moved to a later generation. The
+	// result runs in the background, and must call drop, which deletes the replica from the store.
+	DropMoved(id holdings.ID, ks *keyspace.Keyspace, drop func(context.Context) error) (awaitDrop func(context.Context) error)
 }
 
 // OnChange calls f after a replica has become visible to [Set.Get], and after its settings may
