@@ -118,6 +118,8 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 		if err := n.removed.NoteHidden(g, period); err != nil {
 			return err
 		}
+	} else if err := n.registry.RetainSettings(ctx, holdings.ID{Name: base, Gen: g.Number}); err != nil {
+		return err
 	}
 	durable := n.writer != nil && g.Mode == client.ModeStrong // an eventual removal follows the record in the same log
 	if err := n.registry.PutRemoval(ctx, &rm, durable); err != nil {

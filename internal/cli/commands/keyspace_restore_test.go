@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/durable"
 	strongprogram "github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
@@ -337,6 +338,14 @@ func TestLeaveKeepsRemovedKeyspaceWhilePeerIsDown(t *testing.T) {
 
 // The puts of a node that has restarted while cut off move to the next generation, but its deletes cannot.
 func TestKeyspaceRestoreKeepsDeleteOfRestartedNode(t *testing.T) {
+	testDeleteOfRestartedNode(t, func(_ *nodetest.Machine, heal func()) { heal() })
+}
+
+func TestKeyspaceRestoreKeepsDeleteAcrossCrash(t *testing.T) {
+	testDeleteOfRestartedNode(t, crashWhileSavingRemoved)
+}
+
+func testDeleteOfRestartedNode(t *testing.T, reconnect func(edge *nodetest.Machine, heal func())) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
 		s, edge := shell{bed, all[0]}, shell{bed, all[1]}
@@ -346,11 +355,44 @@ func TestKeyspaceRestoreKeepsDeleteOfRestartedNode(t *testing.T) {
 		edge.m.Restart()
 		edge.do("del ks/gone", "put ks/new late", "counter add ks/n 10")
 		s.do("keyspace rm ks")
-		bed.cluster.Net.Heal()
+		reconnect(edge.m, bed.cluster.Net.Heal)
 		nodetest.Settle(time.Minute)
 		s.do("keyspace restore ks --wins backup")
 		s.takeCounter("11")
 		s.values("kept=old new=late")
+	})
+}
+
+// crashWhileSavingRemoved calls trigger, and restarts m with a disk that has no file of a removed keyspace yet.
+func crashWhileSavingRemoved(m *nodetest.Machine, trigger func()) {
+	release := make(chan struct{})
+	unmount := durable.Mount(filepath.Join(m.Disk.Dir, "removed"), func() error { <-release; return nil }, nil)
+	trigger()
+	nodetest.Settle(time.Minute)
+	files := m.Disk.Snapshot()
+	close(release)
+	unmount()
+	m.Crash()
+	m.Disk.RollBack(files)
+	m.Start()
+}
+
+// A reset removes only the value that its node has seen, even if another node returns to an earlier value.
+func TestLateResetSparesConcurrentChange(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, edge := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/a 1", "keyspace set ks --max-keys 5", "keyspace set ks --max-keys 6")
+		nodetest.Settle(10 * time.Second)
+		bed.cutOff("a2", "a1")
+		edge.do("keyspace set ks --max-keys none")
+		s.do("keyspace set ks --max-keys 5", "keyspace rm ks")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(5 * time.Minute)
+		s.do("keyspace restore ks")
+		if got, err := s.m.Node.Settings(t.Context(), "ks"); err != nil || got.MaxKeys != 5 {
+			t.Errorf("got the settings %+v, %v; want at most 5 keys", got, err)
+		}
 	})
 }
 

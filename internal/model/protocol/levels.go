@@ -51,11 +51,11 @@ const (
 
 // Level 7: version 0.6.
 const (
-	RestoreMarks    = 7 // the keepers of a history understand the mark of a restore in a write's author
-	RemovedHandover = 7 // nodes take the files of removed keyspaces from a node that leaves
-	RenewedMarks    = 7 // repairs know program.RenewedMark
-	SplitFloors     = 7 // servers raise a floor above that of another placement table
-	ResetRecords    = 7 // the keyspace registry records the reset of a setting
+	RestoreMarks     = 7 // the keepers of a history understand the mark of a restore in a write's author
+	RemovedHandover  = 7 // nodes take the files of removed keyspaces from a node that leaves
+	RenewedMarks     = 7 // repairs know program.RenewedMark
+	SplitFloors      = 7 // servers raise a floor above that of another placement table
+	RetainedSettings = 7 // a removal leaves the settings of a restorable keyspace in the registry
 )
 
 // versions holds the first version that supports each level.

@@ -10,8 +10,8 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// A setting that is written concurrently with the removal of its keyspace survives as an *orphan*. To avoid
-// duplicate work, only one designated node deletes orphans. Those that it misses waste space, but have no effect.
+// A setting that the removal of its keyspace has retained or missed survives as an *orphan*. To avoid duplicate
+// work, only one designated node deletes orphans. Those that it misses waste space, but have no effect.
 
 // orphanSweepInterval is also the time that the record of a removal has to arrive.
 const orphanSweepInterval = time.Minute

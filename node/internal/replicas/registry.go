@@ -160,7 +160,7 @@ func (s *Set) Remove(name string) error {
 	if err := s.publishEntry(name); err != nil {
 		return err
 	}
-	return s.cfg.Registry.DeleteSettings(holdings.ID{Name: name, Gen: l.Generation})
+	return s.cfg.Registry.ReleaseSettings(holdings.ID{Name: name, Gen: l.Generation})
 }
 
 // NoteWatched records that a client with write permission has watched the keyspace, unless the

@@ -12,7 +12,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 )
@@ -20,14 +19,6 @@ import (
 // Each setting has its own key, ID/SETTING, so concurrent changes of different settings
 // are both kept. Resetting a setting deletes its key; a concurrent change of the same
 // setting survives that delete.
-
-// resetPrefix and the name of a setting make the key that records the hashes of its last former values. A removal
-// deletes all settings too, so only this record shows that it has missed a reset. The record sorts before the
-// settings, which override it.
-const resetPrefix = "-"
-
-// maxFormerValues limits the hashes in that record.
-const maxFormerValues = 16
 
 // erasureSetting is not a setting of users. It gets a new random value whenever a keyspace's
 // history is turned off.
@@ -59,21 +50,15 @@ func (r *Registry) Settings(ctx context.Context, id holdings.ID) (client.Keyspac
 	return r.settingsOver(ctx, id, client.KeyspaceSettings{})
 }
 
-// LateSettings returns the settings of a removed eventual keyspace, with the changes that its removal had not seen.
-func (r *Registry) LateSettings(ctx context.Context, rm *client.RemovedKeyspace) (client.KeyspaceSettings, error) {
-	return r.settingsOver(ctx, holdings.ID{Name: rm.Name, Gen: rm.Generation}, rm.Settings)
-}
-
+// settingsOver returns s with the settings that the registry has for a keyspace.
 func (r *Registry) settingsOver(ctx context.Context, id holdings.ID, s client.KeyspaceSettings) (client.KeyspaceSettings, error) {
 	prefix := settingKey(id, "")
 	for e, err := range r.ks.List(ctx, prefix, nil) {
 		if err != nil {
 			return s, err
 		}
-		name, isReset := strings.CutPrefix(strings.TrimPrefix(e.Key, prefix), resetPrefix)
-		if isReset {
-			resetSetting(&s, name, strings.Fields(string(e.Value)))
-		} else if !decodeSetting(&s, name, string(e.Value)) {
+		name := strings.TrimPrefix(e.Key, prefix)
+		if name != retainedSetting && !decodeSetting(&s, name, string(e.Value)) {
 			r.drops.Add("setting_not_understood")
 		}
 	}
@@ -138,16 +123,6 @@ func (r *Registry) ChangeSettings(ctx context.Context, id holdings.ID, change *c
 // changeSetting resets the setting if text is empty.
 func (r *Registry) changeSetting(ctx context.Context, id holdings.ID, setting, text string) (err error) {
 	key := settingKey(id, setting)
-	old, err := r.ks.Get(ctx, key, nil)
-	if err == nil && string(old.Value) != text && setting != erasureSetting && r.level() >= protocol.ResetRecords {
-		recordKey := settingKey(id, resetPrefix+setting)
-		record, _ := r.ks.Get(ctx, recordKey, nil) // empty if there is none
-		former := append(strings.Fields(string(record.Value)), hashSetting(string(old.Value)))
-		former = former[max(0, len(former)-maxFormerValues):]
-		if _, err := r.ks.Put(ctx, recordKey, []byte(strings.Join(former, " ")), nil); err != nil {
-			return err
-		}
-	}
 	if text == "" {
 		_, err = r.ks.Delete(ctx, key, nil)
 	} else {
@@ -155,8 +130,6 @@ func (r *Registry) changeSetting(ctx context.Context, id holdings.ID, setting, t
 	}
 	return err
 }
-
-func hashSetting(text string) string { return strconv.FormatUint(xxhash.Sum64String(text), 16) }
 
 // Configured returns the keyspaces that have settings, including removed ones.
 func (r *Registry) Configured(ctx context.Context) (ids []holdings.ID) {
@@ -246,26 +219,6 @@ func decodeSetting(s *client.KeyspaceSettings, name, text string) bool {
 		return false
 	}
 	return true
-}
-
-// resetSetting gives the named setting its default, if the hash of its value is among former.
-func resetSetting(s *client.KeyspaceSettings, name string, former []string) {
-	reset, text := *s, ""
-	switch number := numberOf(&reset, name); {
-	case name == "frozen":
-		text, reset.Frozen = strconv.FormatBool(s.Frozen), false
-	case name == "schema":
-		text, reset.Schema = s.Schema, ""
-	case name == "order":
-		text, reset.Order = string(s.Order), ""
-	case name == "history":
-		text, reset.History = s.History, ""
-	case number != nil:
-		text, *number = strconv.FormatInt(*number, 10), 0
-	}
-	if slices.Contains(former, hashSetting(text)) {
-		*s = reset
-	}
 }
 
 // numberOf returns the named numeric setting, or nil.
