@@ -51,6 +51,7 @@ var layers = [][]string{
 	{"/internal/model..."},
 	{"/internal/base..."},
 	{"/crdt..."},
+	{"/internal/reversal"},
 }
 
 // place returns the row and the pattern of a package in layers. The pattern is empty if the
@@ -128,7 +129,7 @@ type rule struct {
 }
 
 // cores are the deterministic state machines, which do no I/O.
-var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/gossip/mesh/internal/liveness", "/gossip/mesh/internal/paths", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/model/program", "/internal/cli/files/plan", "/internal/base/linediff", "/internal/model/revert", "/internal/model/undo", "/internal/model/managed", "/internal/model/reservation"}
+var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/gossip/mesh/internal/liveness", "/gossip/mesh/internal/paths", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/model/program", "/internal/cli/files/plan", "/internal/base/linediff", "/internal/model/revert", "/internal/reversal", "/internal/model/undo", "/internal/model/managed", "/internal/model/reservation"}
 
 // effects are the standard packages for I/O, concurrency and nondeterminism, which a
 // core must not import.
@@ -141,8 +142,8 @@ var rules = []rule{
 	{name: "cores import no driver", of: cores, not: []string{"/..."}, except: append([]string{"/internal/base/backoff", "/internal/base/coldsort", "/internal/model/cellblock", "/internal/base/container/fifo", "/internal/base/pulse", "/internal/base/container/slots"}, cores...)},
 	{name: "replication and storage do not depend on the API", of: []string{"/gossip...", "/consensus...", "/storage..."}, not: []string{"/client..."}},
 	{name: "gossip does not depend on storage", of: []string{"/gossip..."}, not: []string{"/storage..."}},
-	{name: "trust depends only on crdt", of: []string{"/trust", "/trust/join"}, not: []string{"/..."}, except: []string{"/crdt"}},
-	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/trust", "/trust/join", "/internal/base/durable", "/internal/base/failpoint", "/internal/base/iomutex"}},
+	{name: "trust depends only on crdt", of: []string{"/trust", "/trust/join"}, not: []string{"/..."}, except: []string{"/crdt", "/internal/reversal"}},
+	{name: "the vault depends only on trust and file helpers", of: []string{"/trust/vault"}, not: []string{"/..."}, except: []string{"/crdt", "/internal/reversal", "/trust", "/trust/join", "/internal/base/durable", "/internal/base/failpoint", "/internal/base/iomutex"}},
 	{name: "a node and its clients need no library of an endpoint or of the container network", of: []string{"/node...", "/client..."}, not: []string{"google.golang.org/grpc...", "go.etcd.io/etcd...", "github.com/tidwall/redcon", "github.com/yuin/gopher-lua", "github.com/hashicorp/hcl...", "github.com/vishvananda/netlink..."}},
 	{name: "the product needs no etcd client", of: []string{"/cmd...", "/etcd"}, not: []string{"go.etcd.io/etcd/client..."}},
 	{name: "the product needs no test code", of: []string{"/cmd...", "/etcd", "/redis"}, not: []string{"/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "pgregory.net/rapid"}},

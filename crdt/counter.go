@@ -8,6 +8,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // Cell paths of a counter.
@@ -230,6 +232,32 @@ func (b baseline) encode() []byte {
 type counter struct {
 	totals map[chain]total
 	base   baseline
+	marks  map[chain]reversal.Profile // nil unless a repair has corrected the counter; see [Draft.SetTotals]
+}
+
+// merge takes the value of a cell that holds a running total. If repairs have written the total
+// concurrently, each version first gains the amounts that only the other has reverted.
+func (c *counter) merge(ch chain, value []byte) {
+	v := varintReader{value}
+	t := total{v.next(), v.next()}
+	known, seen := c.totals[ch]
+	if _, marked := c.marks[ch]; marked || len(v.b) > 0 {
+		marks := reversal.Decode(v.b)
+		all := reversal.Max(c.marks[ch], marks)
+		if seen {
+			known, t = known.add(c.marks[ch].Lacks(all)), t.add(marks.Lacks(all))
+		}
+		if c.marks == nil {
+			c.marks = make(map[chain]reversal.Profile)
+		}
+		c.marks[ch] = all
+	}
+	c.totals[ch] = known.max(t)
+}
+
+// add returns t plus the amounts. A part that overflows becomes math.MaxUint64.
+func (t total) add(amounts reversal.Totals) total {
+	return total{t.plus + min(amounts[0], ^t.plus), t.minus + min(amounts[1], ^t.minus)}
 }
 
 // sum adds up the running totals of all writers, minus the amounts that they had at the
@@ -257,9 +285,9 @@ func counterOf(cells iter.Seq[*Cell]) counter {
 				c.base.raise(ch, t)
 			}
 		} else if ch, ok := parseChainPath(cell.Path); ok {
-			c.totals[ch] = c.totals[ch].max(decodeTotal(cell.Value))
+			c.merge(ch, cell.Value)
 		} else if _, ch, ok := parseIncrementPath(cell.Path); ok {
-			c.totals[ch] = c.totals[ch].max(decodeTotal(cell.Value))
+			c.merge(ch, cell.Value)
 		}
 	}
 	return c

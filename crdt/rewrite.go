@@ -4,6 +4,8 @@ import (
 	"iter"
 	"maps"
 	"slices"
+
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // Rewrite removes exactly the given live cells, and adds copies of other cells with new dots. It
@@ -29,9 +31,9 @@ func (d *Draft) Rewrite(remove []*Cell, add []Cell) error {
 type Total struct{ Plus, Minus uint64 }
 
 // CounterTotals returns the parts of [Resolution.CounterValue]: the running total of each series,
-// and the totals at the last reset, which reads subtract. The zero Dot stands for the register that
-// increments add to. Like [Draft.Rewrite], it is not covered by the compatibility promise.
-func (r *Resolution) CounterTotals(cells iter.Seq[*Cell], visible func(*Cell) bool) (totals, baseline map[Dot]Total) {
+// the totals at the last reset, which reads subtract, and the marks of [Draft.SetTotals]. The zero Dot
+// stands for the register that increments add to. Like [Draft.Rewrite], it is not covered by the compatibility promise.
+func (r *Resolution) CounterTotals(cells iter.Seq[*Cell], visible func(*Cell) bool) (totals, baseline map[Dot]Total, marks map[Dot]reversal.Profile) {
 	export := func(from map[chain]total) map[Dot]Total {
 		to := make(map[Dot]Total, len(from))
 		for series, t := range from {
@@ -40,14 +42,19 @@ func (r *Resolution) CounterTotals(cells iter.Seq[*Cell], visible func(*Cell) bo
 		return to
 	}
 	c := r.counterOf(cells, visible)
-	return export(c.totals), export(c.base)
+	marks = make(map[Dot]reversal.Profile, len(c.marks))
+	for series, m := range c.marks {
+		marks[Dot(series)] = m
+	}
+	return export(c.totals), export(c.base), marks
 }
 
-// SetTotals writes running totals of a counter. Reads take the highest total of a series, so
-// replicas that write the same total concurrently add it once. No writer may use these series for
-// its own adds. If increment is true, the totals have a base, as in [Draft.Increment]. Like
-// [Draft.Rewrite], SetTotals is not covered by the compatibility promise.
-func (d *Draft) SetTotals(key string, totals map[Dot]Total, increment bool) error {
+// SetTotals writes running totals that correct a counter, each followed by the marks of what it has
+// reverted. Reads take the highest total of a series, plus the amounts that only concurrent totals
+// have marked, so an add that several replicas revert is subtracted once. No writer may use these
+// series for its own adds. If increment is true, the totals have a base, as in [Draft.Increment].
+// Like [Draft.Rewrite], SetTotals is not covered by the compatibility promise.
+func (d *Draft) SetTotals(key string, totals map[Dot]Total, marks map[Dot]reversal.Profile, increment bool) error {
 	var base *Cell
 	var err error
 	if increment {
@@ -64,7 +71,7 @@ func (d *Draft) SetTotals(key string, totals map[Dot]Total, increment bool) erro
 			path, life = incrementPath(base.Dot, chain(series)), Lifetime{Flags: FlagAnnotation}
 		}
 		value := total{totals[series].Plus, totals[series].Minus}.append(nil)
-		if err := d.replace(key, path, KindCounter, value, life); err != nil {
+		if err := d.replace(key, path, KindCounter, marks[series].Append(value), life); err != nil {
 			return err
 		}
 	}

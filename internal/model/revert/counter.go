@@ -10,14 +10,15 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // A tally holds what each series of adds contributes to a counter. A series is identified by the
 // dot of its first add, and the zero dot stands for an initial number.
 //
 // Each series has one correction: a further series, whose ID is derived from it, and which only
-// repairs write. Reads take the highest total of a series, so replicas that make the same repair
-// without seeing each other correct the counter once.
+// repairs write. A correction marks the adds that it has reverted, so replicas that make repairs without
+// seeing each other revert each add once; see [crdt.Draft.SetTotals].
 type tally map[crdt.Dot]crdt.Total
 
 // correctionInc is the incarnation in the ID of every correction. No process has it.
@@ -109,7 +110,7 @@ func (t tally) correctionsTo(want tally) tally {
 // batches splits t into parts that fit in one op each, together with a base.
 func (t tally) batches() iter.Seq[tally] {
 	return func(yield func(tally) bool) {
-		const size = crdt.MaxBatchBytes / (2 * crdt.MaxKeyBytes)
+		const size = crdt.MaxBatchBytes / (2*crdt.MaxKeyBytes + reversal.MaxBytes)
 		for ids := range slices.Chunk(slices.SortedFunc(maps.Keys(t), crdt.Dot.Compare), size) {
 			batch := make(tally, len(ids))
 			for _, id := range ids {
@@ -148,6 +149,7 @@ func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int6
 	if len(e.corrections) == 0 && after.Kind == 0 { // a counter with the value 0 needs a cell too
 		e.corrections[correctionOf(crdt.Dot{})] = crdt.Total{}
 	}
+	e.marks, e.forgets = after.marksFor(want)
 	result := make(tally)
 	maps.Copy(result, after.tally)
 	fits := true

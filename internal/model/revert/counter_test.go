@@ -3,6 +3,7 @@ package revert
 import (
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -97,5 +98,87 @@ func TestCorrectionOverflows(t *testing.T) {
 	before := r.String()
 	if p := r.undo(); p.Skipped == "" || r.String() != before {
 		t.Errorf("got %s from %s, skipped for %q", r, before, p.Skipped)
+	}
+}
+
+// Each side of a partition reverts its own choice of one writer's adds, and may revert its last undo
+// again. After the heal, the counter lacks exactly the adds that some side has left reverted.
+func TestSidesRevertDifferentAdds(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		addTo := rapid.SampledFrom([]func(int64) write{count, increment}).Draw(t, "type")
+		writer, sides := newReplica(t, 9), []*replica{newReplica(t, 1), newReplica(t, 2), newReplica(t, 3)}
+		writer.do(Unselected, addTo(1))
+		for _, r := range sides {
+			r.receive(Unselected, writer)
+			r.merge = true
+		}
+		amounts := make([]int64, rapid.IntRange(1, 8).Draw(t, "adds"))
+		received := make([]int, len(sides))
+		for i := range received {
+			received[i] = rapid.IntRange(0, len(amounts)).Draw(t, "received")
+		}
+		selected := make([][]int, len(sides))
+		for i := range amounts {
+			amounts[i] = int64(4) << (2 * i) * rapid.SampledFrom([]int64{1, -1}).Draw(t, "sign") // no two sums are equal
+			writer.do(Unselected, addTo(amounts[i]))
+			for side, r := range sides {
+				switch {
+				case i >= received[side]:
+				case rapid.Bool().Draw(t, "selected"):
+					r.receive(Selected, writer)
+					selected[side] = append(selected[side], i)
+				default:
+					r.receive(Unselected, writer)
+				}
+			}
+		}
+		repairs := make([]int, len(amounts)) // the most that one side has made of each add
+		for side, r := range sides {
+			r.nowMs = 2000
+			times := rapid.IntRange(1, 3).Draw(t, "undos")
+			for range times {
+				older := len(r.steps)
+				r.undo()
+				r.steps = r.steps[:len(r.steps)-older]
+				for i := range r.steps {
+					r.steps[i].Choice = Selected
+				}
+			}
+			for _, i := range selected[side] {
+				repairs[i] = max(repairs[i], times)
+			}
+		}
+		want := int64(1)
+		for i, n := range amounts {
+			if repairs[i]%2 == 0 {
+				want += n
+			}
+		}
+		for _, r := range sides {
+			for _, from := range append(sides[:3:3], writer) {
+				r.receive(Unselected, from)
+			}
+			if r.String() != fmt.Sprint("counter ", want) {
+				t.Fatalf("got %s, want %d", r, want)
+			}
+		}
+	})
+}
+
+// A merge of many separate adds is right by itself, and on both sides, but cannot mark them all.
+func TestMergeOfManySeparateAdds(t *testing.T) {
+	r, other := newReplica(t, 1), newReplica(t, 2)
+	for range 300 {
+		r.do(Selected, count(1000))
+		r.do(Unselected, count(1))
+	}
+	other.receive(Unselected, r)
+	other.steps, other.nowMs = slices.Clone(r.steps), r.nowMs
+	r.merge, other.merge = true, true
+	other.undo()
+	p := r.undo()
+	r.receive(Unselected, other)
+	if r.String() != "counter 300" || !p.Edit.Unmarked() {
+		t.Errorf("got %s, unmarked: %v", r, p.Edit.Unmarked())
 	}
 }

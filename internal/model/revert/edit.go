@@ -17,8 +17,10 @@ type Edit struct {
 	expect []*crdt.Cell // the live cells on which the plan is based
 	scope  *scope       // what expect covers; nil for the whole key
 
-	corrections tally // the running totals that correct a counter
-	incremented bool  // they need a base; see crdt.Draft.Increment
+	corrections tally    // the running totals that correct a counter
+	marks       profiles // what they have reverted
+	forgets     bool     // the marks omit some of the adds that e reverts
+	incremented bool     // they need a base; see crdt.Draft.Increment
 	setExpiry   bool
 	deadline    int64
 }
@@ -179,8 +181,9 @@ func (e *Edit) growth() (growth int) {
 	return growth
 }
 
-// Corrects reports whether e writes a correction of a counter.
-func (e *Edit) Corrects() bool { return len(e.corrections) > 0 }
+// Unmarked reports whether e reverts too many separate adds of a counter to mark them all. A concurrent
+// repair that reverts other adds of the same writer may then cancel a part of e.
+func (e *Edit) Unmarked() bool { return e.forgets }
 
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.
 func (e *Edit) OnlyRewrites() bool { return len(e.corrections) == 0 && !e.setExpiry }
@@ -206,7 +209,7 @@ func (e *Edit) Drafts() iter.Seq[func(*crdt.Draft) error] {
 			remove, add = remove[removes:], add[adds:]
 		}
 		for totals := range e.corrections.batches() {
-			if !yield(func(d *crdt.Draft) error { return d.SetTotals(e.Key, totals, e.incremented) }) {
+			if !yield(func(d *crdt.Draft) error { return d.SetTotals(e.Key, totals, e.marks, e.incremented) }) {
 				return
 			}
 		}

@@ -27,6 +27,7 @@ type merger struct {
 	earlier  bool // a selected change precedes the stop
 
 	totals []*crdt.Cell // the running totals that selected changes have deleted
+	kept   profiles     // the positions of the adds that stay, as of the spans so far
 	ledger ledger
 	result *mergeResult // as of the oldest selected span so far
 }
@@ -74,7 +75,7 @@ func newMerger(live []*crdt.Cell, newest change, nowMs int64) *merger {
 	if have.Kind != crdt.KindCounter && have.Kind != 0 || have.overflows {
 		return nil
 	}
-	m := &merger{live: live, newest: slices.Concat(live, newest.removed), after: have}
+	m := &merger{live: live, newest: slices.Concat(live, newest.removed), after: have, kept: have.counted()}
 	m.ledger = ledger{adds: make(tally), appeared: make(map[crdt.Dot]bool)}
 	return m
 }
@@ -138,9 +139,10 @@ func (m *merger) noteDeleted(ch change) {
 	if len(deleted) == 0 {
 		return
 	}
-	totals, _ := crdt.ResolveCells(deleted).CounterTotals(slices.Values(deleted), func(*crdt.Cell) bool { return true })
+	totals, _, _ := crdt.ResolveCells(deleted).CounterTotals(slices.Values(deleted), func(*crdt.Cell) bool { return true })
 	for series, total := range totals {
 		if m.ledger.appeared[series] {
+			m.kept.drop(series, total)
 			m.ledger.adds[series] = excess(m.ledger.adds[series], total)
 			delete(m.ledger.appeared, series)
 		}
@@ -164,6 +166,7 @@ func (m *merger) endSpan(s *state) {
 		l.note(repair{amount: change})
 	default:
 		l.note(repair{mistaken: change})
+		m.kept.revert(before, m.after)
 	}
 	m.after, m.stopped = before, !ok || len(l.open) > maxOpenRepairs
 	if ok && m.role == roleMistake {
@@ -263,7 +266,7 @@ func (m *merger) offer(p Plan, s *state, nowMs int64) Plan {
 
 func (m *merger) plan(have Value, nowMs int64) Plan {
 	r := m.result
-	want := Value{Kind: crdt.KindCounter, Deadline: r.before.Deadline, tally: r.adds}
+	want := Value{Kind: crdt.KindCounter, Deadline: r.before.Deadline, tally: r.adds, marks: r.before.marks, merged: m.kept}
 	want.incremented = slices.ContainsFunc(m.newest, func(c *crdt.Cell) bool { return isCounter(c) && c.Annotation() })
 	want.tally.add(r.before.tally)
 	var fits bool

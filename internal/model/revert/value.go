@@ -22,6 +22,8 @@ type Value struct {
 	overflows   bool
 	// tally and baseline are the parts of a counter. Both are nil if only its Number is known.
 	tally, baseline tally
+	marks           profiles // of its corrections
+	merged          profiles // if not nil, the result of counted
 }
 
 // valueOf returns the value that cells have at a time. If element is true, they are the cells of
@@ -49,7 +51,7 @@ func valueOf(cells []*crdt.Cell, atMs int64, element bool) (v Value) {
 		var err error
 		v.Number, err = res.CounterValue(all, shows)
 		v.incremented, v.overflows = shown.Annotation(), err != nil
-		v.tally, v.baseline = res.CounterTotals(all, shows)
+		v.tally, v.baseline, v.marks = res.CounterTotals(all, shows)
 		for series, t := range v.tally {
 			v.tally[series] = excess(t, v.baseline[series])
 		}
