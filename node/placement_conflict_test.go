@@ -175,3 +175,40 @@ func startEpoch(t *testing.T, m *nodetest.Machine, keyspace string) {
 		t.Fatal(err)
 	}
 }
+
+// Tables that were created with BootstrapServers have no floors, so both count their tokens from 1.
+func TestWinnersTokensRiseAboveThoseOfSecondBootstrap(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		lock := func(m *nodetest.Machine) (token uint64) {
+			t.Helper()
+			l, err := openStrong(t, m.Node, "locks").Lock(t.Context(), "job", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Unlock(t.Context())
+			return uint64(l.Token())
+		}
+		winners := c.Form(nodetest.Shape{Servers: 3})
+		createOwned(t, winners[0], "winner", "locks", "other")
+		lock(winners[0])
+		loser := c.Start(node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
+		createOwned(t, loser, "loser", "locks", "other")
+		var last uint64
+		for range 5 {
+			last = lock(loser)
+		}
+		loser.Stop()
+		removeFromDisk(t, loser, "identity")
+		loser.Config.Join = []string{winners[0].JoinAddr(true)}
+		loser.Start()
+		nodetest.Settle(30 * time.Second)
+		if next := lock(winners[1]); next <= last {
+			t.Errorf("got the token %d after %d", next, last)
+		}
+		e, err := open(t, winners[1], "other").Get(t.Context(), "owner", nil)
+		if r, _ := open(t, winners[1], "other").Put(t.Context(), "owner", e.Value, nil); err != nil || r.Seq != e.Version.Seq+1 {
+			t.Errorf("in a keyspace without locks, revision %d follows %d: %v", r.Seq, e.Version.Seq, err)
+		}
+	})
+}

@@ -59,6 +59,9 @@ type PlacementClaim struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Healer is the server's replica ID if it has node.Config.SelfHeal, and otherwise empty.
 	Healer string `json:"healer,omitempty"`
+	// Tokens has the last fencing token of each keyspace that has issued any, while the server is
+	// fenced because the cluster uses another placement table.
+	Tokens map[string]uint64 `json:"tokens,omitempty"`
 }
 
 // SetKeyspaces sets Keyspaces and Without from w.

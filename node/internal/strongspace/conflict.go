@@ -5,6 +5,7 @@ import (
 	"context"
 	"maps"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -134,6 +135,9 @@ func (m *Manager) Claim() *peers.PlacementClaim {
 	if m.heals {
 		claim.Healer = h.ReplicaID()
 	}
+	if m.choice.fenced.Load() {
+		claim.Tokens = m.issuedTokens(h)
+	}
 	// A rebuilt cluster accepts the nodes of its predecessor only if it has the same CA.
 	// In an unsecured cluster, a second placement table is always an accident, restored
 	// or not. A table that has healed may be empty, so it must supersede no other.
@@ -210,6 +214,9 @@ func (m *Manager) choose() (conflict bool) {
 	for _, server := range slices.Sorted(maps.Keys(claims)) {
 		if claim := claims[server]; claim != nil && claim.ID != "" && claim.ID != id {
 			conflict = true
+			for name, token := range claim.Tokens {
+				m.NoteToken(name, token)
+			}
 			if alive, _ := describe(server); alive || !heals {
 				c.ignored = append(c.ignored, server)
 			}
@@ -269,7 +276,7 @@ func (m *Manager) resolveConflicts(ctx context.Context) {
 			m.choose()
 		}
 		m.passEntriesToHost()
-		if claim := m.Claim(); claim != nil && *claim != advertised {
+		if claim := m.Claim(); claim != nil && !reflect.DeepEqual(*claim, advertised) {
 			if err := m.cfg.Directory.Register(ctx); err != nil {
 				m.cfg.Logger.Debug("failed to advertise this server's placement table; will retry", "err", err)
 				again = true

@@ -80,6 +80,21 @@ func (m *Manager) noteIssued(h *host.Host, name string) {
 	}
 }
 
+// issuedTokens returns peers.PlacementClaim.Tokens. The entries of a table without floors say nothing
+// about its tokens.
+func (m *Manager) issuedTokens(h *host.Host) map[string]uint64 {
+	tokens := make(map[string]uint64)
+	for name := range m.Entries() {
+		own, _ := h.Entry(name)
+		if r, ok := h.Replica(name); ok && name != host.System {
+			if token := uint64(r.View().Status().Token); token > own.Keyspace.CurrentFloor().Value {
+				tokens[name] = token
+			}
+		}
+	}
+	return tokens
+}
+
 // raiseFloors makes the fencing tokens of the chosen table exceed those of all others. It reports whether
 // it must be called again.
 func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
