@@ -19,7 +19,7 @@ func (n *Node) moveConsulPrefix(ctx context.Context, c *client.Call) error {
 	if n.strong.IsStrong(c.Keyspace) || c.Keyspace == strong {
 		return fmt.Errorf("%w: %s is strong; choose an eventual keyspace for the Consul prefix", client.ErrNeedsEventual, c.Keyspace)
 	}
-	cfg := consulmove.Config{Router: n.router, Replicas: n.replicas, Directory: n.directory, Registry: n.registry, Level: n.directory.Level(), Durable: n.cfg.DataDir != ""}
+	cfg := consulmove.Config{Router: n.dispatcher, Replicas: n.replicas, Directory: n.directory, Registry: n.registry, Level: n.directory.Level(), Durable: n.cfg.DataDir != ""}
 	for _, m := range n.status.Members() {
 		if m.Status == client.MemberAlive {
 			cfg.Members++

@@ -74,6 +74,7 @@ type Node struct {
 	ordered      *readreplica.OrderedReplicas
 	admin        *strongadmin.Admin
 	router       *route.Router
+	dispatcher   *route.Dispatcher
 	health       *strongadmin.HealthMonitor
 	capacity     *capacity.Monitor
 	seeds        *peers.Seeds

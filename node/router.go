@@ -24,11 +24,14 @@ func (n *Node) newRouter() *route.Router {
 		Forwarder:       n.forward,
 		Capacity:        n.capacity,
 		ProtocolVersion: n.directory.Level,
-		ExecuteAtNode:   n.execute,
-		Reword:          fieldNames.Error,
-		Draining:        &n.end.draining,
-		Stopping:        n.end.stopC,
-		Logger:          n.log,
+		History:         n.history.Call,
+		CreateStrong: func(ctx context.Context, name string) error {
+			return n.createKeyspace(ctx, client.KeyspaceSpec{Name: name, Mode: string(client.ModeStrong)})
+		},
+		Reword:   fieldNames.Error,
+		Draining: &n.end.draining,
+		Stopping: n.end.stopC,
+		Logger:   n.log,
 	})
 }
 
@@ -121,8 +124,6 @@ func (n *Node) execute(ctx context.Context, c *client.Call, fromPeer bool) (r cl
 		r.Document, err = n.admin.Recover(ctx, *c.Recover)
 	case client.OpQueryServices, client.OpChangeServices:
 		return n.callServices(ctx, c)
-	case client.OpGetAt, client.OpListAt, client.OpChangesSince, client.OpPlanUndo, client.OpUndo:
-		r.Document, err = n.history.Call(ctx, c, fromPeer)
 	case client.OpHandOverHistory:
 		if !fromPeer {
 			return r, fmt.Errorf("%w: this call is only available to other nodes", client.ErrBadRequest)

@@ -23,6 +23,7 @@ import (
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/report"
+	"github.com/meshkv/meshkv/node/internal/route"
 	"github.com/meshkv/meshkv/node/internal/security"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -206,11 +207,16 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	}
 	opened = append(opened, n.services)
 	n.security = n.newSecurity()
-	n.status = n.newStatusReporter()
+	var clients *api.Meter
+	if n.serve.listener != nil || n.Secured() || cfg.adminSocketPath() != "" { // a node may serve a Unix socket even if the API is off
+		clients = api.NewMeter(api.Options{Logger: n.log, Security: n.credentials.Vault()})
+	}
+	n.status = n.newStatusReporter(clients)
 	n.router = n.newRouter()
 	n.holds = newHolds(n)
 	n.eraser = n.newEraser()
-	if err := n.buildAPIServers(); err != nil {
+	n.dispatcher = route.NewDispatcher(n.router, n.execute)
+	if err := n.buildAPIServers(clients); err != nil {
 		return nil, err
 	}
 	if n.end.adminSocket, err = n.listenAdminSocket(); err != nil {
@@ -292,8 +298,9 @@ func (n *Node) meshConfig(inc crdt.Inc) mesh.Config {
 	return c
 }
 
-// buildAPIServers creates the API servers for clients and for other nodes.
-func (n *Node) buildAPIServers() (err error) {
+// buildAPIServers creates the API servers for clients and for other nodes. clients is nil if the node serves
+// no API.
+func (n *Node) buildAPIServers(clients *api.Meter) (err error) {
 	common := api.Options{
 		Logger:          n.log,
 		MaxMemory:       n.capacity.Memory.Limit,
@@ -306,20 +313,21 @@ func (n *Node) buildAPIServers() (err error) {
 		Services:        n.services,
 		Holds:           n.holds,
 	}
-	if n.serve.listener != nil || n.Secured() || n.cfg.adminSocketPath() != "" { // a node may serve a Unix socket even if the API is off
+	if clients != nil {
 		if n.serve.registry, err = n.newMetricsRegistry(); err != nil {
 			return fmt.Errorf("register metrics: %w", err)
 		}
 		o := common
+		o.Meter = clients
 		o.Registry, o.Audit, o.Served = n.serve.registry, n.credentials.Audit(), n.cfg.Served
 		o.Host, _, _ = net.SplitHostPort(n.cfg.HTTP)
-		n.serve.clients = n.newAPIServer(n.router, o)
+		n.serve.clients = n.newAPIServer(n.dispatcher, o)
 	}
 	if n.serve.local = n.serve.clients; n.serve.local == nil {
-		n.serve.local = n.newAPIServer(n.router, common)
+		n.serve.local = n.newAPIServer(n.dispatcher, common)
 	}
 	common.Nodes, common.Services, common.Holds = true, nil, nil // no node may change the services of another
-	n.serve.members = n.newAPIServer(n.router.ForPeers(), common)
+	n.serve.members = n.newAPIServer(n.dispatcher.ForPeers(), common)
 	return nil
 }
 

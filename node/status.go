@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/status"
 )
@@ -57,8 +58,8 @@ func (n *Node) Status(ctx context.Context) (client.Status, error) {
 	return s, nil
 }
 
-// newStatusReporter returns the reporter for this node. All other components must exist.
-func (n *Node) newStatusReporter() *status.Reporter {
+// newStatusReporter returns the reporter for this node. clients is nil if the node serves no API.
+func (n *Node) newStatusReporter(clients *api.Meter) *status.Reporter {
 	return status.New(status.Config{
 		Name:         n.cfg.Name,
 		Cluster:      n.cfg.Cluster,
@@ -84,7 +85,7 @@ func (n *Node) newStatusReporter() *status.Reporter {
 		History:      n.history,
 		Sealer:       n.sealer,
 		Drops:        &n.drops,
-		API:          n.API,
+		API:          clients,
 		Now:          n.cfg.now,
 		Logger:       n.log,
 	})

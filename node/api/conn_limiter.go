@@ -151,8 +151,8 @@ type ConnUsage struct {
 }
 
 // ConnUsage returns the current use of the connection limits.
-func (s *Server) ConnUsage() ConnUsage {
-	l := s.limiter
+func (m *Meter) ConnUsage() ConnUsage {
+	l := m.limiter
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	of := func(p *connPool) connlimit.Usage { return connlimit.Usage{Open: int(p.open.Load()), Max: int(p.size)} }

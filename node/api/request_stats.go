@@ -6,7 +6,7 @@ import (
 
 // RequestStats returns the number and total duration of the completed data requests (keys,
 // locks and so on). It excludes watches, and status and administrative requests.
-func (s *Server) RequestStats() (requests uint64, took time.Duration) {
+func (m *Meter) RequestStats() (requests uint64, took time.Duration) {
 	var seconds float64
 	for t := range transports {
 		for op := range operations {
@@ -14,7 +14,7 @@ func (s *Server) RequestStats() (requests uint64, took time.Duration) {
 			case opWatch, opMembers, opStatus, opKeyspaces, opLeave, opForceLeave, opAdmin, opOther:
 				continue
 			}
-			n, _, sum := s.metrics.seconds[t][op].read()
+			n, _, sum := m.metrics.seconds[t][op].read()
 			requests, seconds = requests+n, seconds+sum
 		}
 	}

@@ -120,6 +120,8 @@ type Options struct {
 	MaxMemory func() int64
 	// LimitReads rejects the Consul, etcd and Redis reads that could exceed MaxMemory.
 	LimitReads bool
+	// Meter, if not nil, is the result of [NewMeter]. It must not be shared between servers.
+	Meter *Meter
 }
 
 func (o Options) withDefaults() Options {
@@ -167,18 +169,16 @@ type Server struct {
 
 // A service is the state that all per-client views of a Server share.
 type service struct {
-	node     client.Caller // executes the calls
-	opts     Options
-	log      *slog.Logger
-	metrics  *metrics
+	node client.Caller // executes the calls
+	opts Options
+	log  *slog.Logger
+	*Meter
 	browsers *browserGuard
 	draining context.Context // canceled by Shutdown
 	drain    context.CancelFunc
 
 	files         fileShortage
-	unauthorized  unauthorizedTracker
 	signIns       signIns
-	limiter       *connLimiter
 	unread        *unread.Budget
 	watches       fairshare.Budget // open watches on all connections
 	inflightBytes fairshare.Budget // size of the requests in flight on all connections
@@ -197,16 +197,18 @@ type service struct {
 func New(node client.Caller, o Options) *Server {
 	o = o.withDefaults()
 	draining, drain := context.WithCancel(context.Background())
-	metrics := new(metrics)
-	o.Registry = metrics.export(o.Registry)
+	meter := o.Meter
+	if meter == nil {
+		meter = NewMeter(o)
+	}
+	o.Registry = meter.metrics.export(o.Registry)
 	return &Server{service: &service{
-		limiter:  newConnLimiter(o, metrics),
-		unread:   newReplyBudget(o, metrics),
+		Meter:    meter,
+		unread:   newReplyBudget(o, meter.metrics),
 		files:    fileShortage{log: o.Logger},
 		node:     node,
 		opts:     o,
 		log:      o.Logger,
-		metrics:  metrics,
 		browsers: newBrowserGuard(o.Host),
 		draining: draining,
 		drain:    drain,

@@ -97,11 +97,11 @@ func (ls *unauthorizedTracker) release(v *principal, now time.Time) {
 
 // UnauthorizedClients lists the clients that only permissive mode admits, sorted by address. The
 // list is empty unless the server is permissive.
-func (s *Server) UnauthorizedClients() (all []UnauthorizedClient) {
+func (m *Meter) UnauthorizedClients() (all []UnauthorizedClient) {
 	now := time.Now()
-	s.unauthorized.mu.Lock()
-	defer s.unauthorized.mu.Unlock()
-	for addr, l := range s.unauthorized.byAddr {
+	m.unauthorized.mu.Lock()
+	defer m.unauthorized.mu.Unlock()
+	for addr, l := range m.unauthorized.byAddr {
 		if !l.relevant(now) {
 			continue
 		}

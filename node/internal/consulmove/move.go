@@ -30,7 +30,7 @@ const lockTTL = 5 * time.Second
 
 // Config holds the dependencies of a move.
 type Config struct {
-	Router    *route.Router
+	Router    *route.Dispatcher
 	Replicas  *replicas.Set
 	Directory *peers.Directory
 	Registry  *system.Registry

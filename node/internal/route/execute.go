@@ -33,7 +33,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 		case space != nil && writesKeys(c):
 			return t.writeStrong(ctx, space.Call, c, strongwrite.Options{})
 		case space != nil && c.Op.Spec().Request == op.ReqPast:
-			reply, err = cfg.ExecuteAtNode(ctx, c, true) // reads this server's history
+			reply, err = t.router.callHistory(ctx, c, true) // reads this server's history
 		case p.local != nil:
 			if err = t.awaitOverwritten(ctx, c, p.replica); err == nil {
 				err = t.awaitWatermark(ctx, c, p.replica)

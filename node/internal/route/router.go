@@ -62,9 +62,11 @@ type Config struct {
 	Capacity *capacity.Monitor
 	// ProtocolVersion returns the highest protocol version that all members support.
 	ProtocolVersion func(nodes ...string) int
-	// ExecuteAtNode executes the operations whose route is op.AtNode. The argument
-	// fromPeer is true if the call came from another node.
-	ExecuteAtNode func(ctx context.Context, c *client.Call, fromPeer bool) (client.Reply, error)
+	// History reads or undoes the past of a keyspace. The argument fromPeer is true if the call
+	// came from another node.
+	History func(ctx context.Context, c *client.Call, fromPeer bool) (client.Past, error)
+	// CreateStrong creates a strong keyspace with the default settings.
+	CreateStrong func(ctx context.Context, name string) error
 	// Reword replaces the CLI flags in an error with the terms of an embedding application.
 	Reword func(error) error
 	// Draining is set while the node is leaving or shutting down.
@@ -74,8 +76,8 @@ type Config struct {
 	Logger   *slog.Logger
 }
 
-// A Router routes the calls that reach one node. It implements client.Caller for the node's
-// own clients; see [Router.ForPeers] for other nodes.
+// A Router routes the calls on keyspaces that reach one node. A [Dispatcher] adds the operations of the
+// node itself, and the calls of other nodes.
 type Router struct {
 	cfg       Config
 	revisions *replicas.Revisions
@@ -92,6 +94,10 @@ func New(cfg Config) *Router {
 // Call implements client.Caller. It creates a missing keyspace only for a Put or an
 // Update, whereas [Router.Keyspace] creates it as soon as the handle is requested.
 func (r *Router) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
+	return r.callForClient(ctx, c, rejectAtNode)
+}
+
+func (r *Router) callForClient(ctx context.Context, c *client.Call, atNode Executor) (client.Reply, error) {
 	if op.IsNonBlocking(ctx) {
 		return r.getFromMemory(ctx, c)
 	}
@@ -103,7 +109,7 @@ func (r *Router) Call(ctx context.Context, c *client.Call) (client.Reply, error)
 		by.Client += author.Restore
 		ctx = author.With(ctx, by)
 	}
-	return r.call(ctx, c, false)
+	return r.call(ctx, c, false, atNode)
 }
 
 // Watch implements client.Caller.
@@ -114,35 +120,14 @@ func (r *Router) Watch(ctx context.Context, c *client.Call) (client.Watch, error
 	return r.watch(ctx, c, false)
 }
 
-// ForPeers returns the Caller for the calls that other nodes forward to this one. It never
-// forwards them again. If this node has no replica, it returns client.ErrUnavailable, and
-// the sender tries another node.
-func (r *Router) ForPeers() client.Caller { return peerCaller{r} }
-
-type peerCaller struct{ router *Router }
-
-func (p peerCaller) Call(ctx context.Context, c *client.Call) (client.Reply, error) {
-	if op.IsNonBlocking(ctx) {
-		return p.router.getFromMemory(ctx, c)
-	}
-	if c.Author != "" {
-		ctx = author.With(ctx, author.Parse(c.Author))
-	}
-	return p.router.call(ctx, c, true)
-}
-
-func (p peerCaller) Watch(ctx context.Context, c *client.Call) (client.Watch, error) {
-	return p.router.watch(ctx, c, true)
-}
-
-func (r *Router) call(ctx context.Context, c *client.Call, fromPeer bool) (client.Reply, error) {
+func (r *Router) call(ctx context.Context, c *client.Call, fromPeer bool, atNode Executor) (client.Reply, error) {
 	var t target
 	var err error
 	switch spec := c.Op.Spec(); {
 	case c.Member != "":
-		return r.relay(ctx, c, fromPeer)
+		return r.relay(ctx, c, fromPeer, atNode)
 	case spec.Route == op.AtNode:
-		return r.cfg.ExecuteAtNode(ctx, c, fromPeer)
+		return atNode(ctx, c, fromPeer)
 	case spec.Route != op.AtReplica && spec.Route != op.AtSyncedReplica, spec.Deadline == op.Stream:
 		err = fmt.Errorf("%w: this node does not know the operation %v", client.ErrBadRequest, c.Op)
 	case c.Op == client.OpStrong:
@@ -151,7 +136,7 @@ func (r *Router) call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 		t, err = r.resolveLazily(c.Keyspace, fromPeer)
 	case spec.Request == op.ReqPast:
 		if t, err = r.resolveLazily(c.Keyspace, fromPeer); err == nil && !t.awaitIsStrong(ctx) {
-			return r.cfg.ExecuteAtNode(ctx, c, fromPeer) // only some replicas keep the history
+			return r.callHistory(ctx, c, fromPeer) // only some replicas keep the history
 		}
 		t.strong = true
 	case spec.Has(op.Creates):
@@ -174,6 +159,11 @@ func (r *Router) call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 		renamed.Keyspace, c = t.name, &renamed
 	}
 	return t.Call(ctx, c)
+}
+
+func (r *Router) callHistory(ctx context.Context, c *client.Call, fromPeer bool) (reply client.Reply, err error) {
+	reply.Document, err = r.cfg.History(ctx, c, fromPeer)
+	return reply, err
 }
 
 func (r *Router) watch(ctx context.Context, c *client.Call, fromPeer bool) (client.Watch, error) {
@@ -202,14 +192,14 @@ func (r *Router) replyMissing(ctx context.Context, c *client.Call, err error) (c
 // relay executes a read that the client has addressed to one specific node, c.Member.
 // That node, which may be this one, answers from its own state and never forwards the
 // read.
-func (r *Router) relay(ctx context.Context, c *client.Call, fromPeer bool) (client.Reply, error) {
+func (r *Router) relay(ctx context.Context, c *client.Call, fromPeer bool, atNode Executor) (client.Reply, error) {
 	call := *c
 	call.Member = ""
 	switch {
 	case fromPeer:
 		return client.Reply{}, fmt.Errorf("%w: a request can be relayed only once, and another node has already relayed this one", client.ErrBadRequest)
 	case c.Member == r.cfg.Name:
-		return r.call(ctx, &call, true)
+		return r.call(ctx, &call, true, atNode)
 	}
 	return r.cfg.Forwarder.CallPeer(ctx, c.Member, &call)
 }

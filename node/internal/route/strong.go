@@ -175,9 +175,7 @@ func (r *Router) createConfigured(ctx context.Context, name string) error {
 	if !r.cfg.Strong.IsStrong(name) {
 		return r.ConfirmMissing(ctx, name, r.cfg.Replicas.MissingError(name))
 	}
-	spec := &client.KeyspaceSpec{Name: name, Mode: string(client.ModeStrong)}
-	_, err := r.cfg.ExecuteAtNode(ctx, &client.Call{Op: client.OpCreateKeyspace, Keyspace: name, Spec: spec}, false)
-	return err
+	return r.cfg.CreateStrong(ctx, name)
 }
 
 // writesKeys reports whether c is a Put, a Delete or an Update.

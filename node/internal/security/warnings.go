@@ -25,7 +25,7 @@ const (
 // Warnings reports expiring certificates, an unfinished CA replacement, an unfinished
 // migration from an unsecured cluster, and a shortage of servers. clients is the node's
 // API server, or nil if the node has none yet.
-func (m *Manager) Warnings(clients *api.Server) []problem.Problem {
+func (m *Manager) Warnings(clients *api.Meter) []problem.Problem {
 	if m.vault == nil {
 		return nil
 	}

@@ -20,8 +20,8 @@ func (r *Reporter) connectionLimits() []connectionLimit {
 	all := []connectionLimit{{connlimit.Usage{Open: open, Max: limit}, "peers"}}
 	open, limit = r.cfg.Mesh.GatewayConnCount()
 	all = append(all, connectionLimit{connlimit.Usage{Open: open, Max: limit}, "gateway"})
-	if server := r.cfg.API(); server != nil {
-		u := server.ConnUsage()
+	if r.cfg.API != nil {
+		u := r.cfg.API.ConnUsage()
 		all = append(all, connectionLimit{u.Socket, "socket"}, connectionLimit{u.Address, "address"}, connectionLimit{u.Port, "port"}, connectionLimit{u.Clients, "clients"})
 	}
 	return all

@@ -57,8 +57,8 @@ type Config struct {
 	History      *history.Keeper
 	Drops        *report.Drops
 
-	// API returns the server for clients, or nil if there is none.
-	API    func() *api.Server
+	// API describes the server for clients. It is nil if there is none.
+	API    *api.Meter
 	Now    func() time.Time // the node's wall clock
 	Logger *slog.Logger
 }
@@ -142,8 +142,8 @@ func (r *Reporter) diagnosis() *client.Diagnosis {
 	if v := r.cfg.Security.Vault(); v != nil {
 		d.CertificateEnds = v.Identity().Expires
 	}
-	if server := r.cfg.API(); server != nil {
-		d.Requests, d.RequestTime = server.RequestStats()
+	if r.cfg.API != nil {
+		d.Requests, d.RequestTime = r.cfg.API.RequestStats()
 	}
 	return d
 }

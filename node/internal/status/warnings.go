@@ -52,7 +52,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 		})
 	}
 	all = append(all, connectionWarnings(r.connectionLimits())...)
-	all = append(all, r.cfg.Security.Warnings(r.cfg.API())...)
+	all = append(all, r.cfg.Security.Warnings(r.cfg.API)...)
 	if clock := r.wrongClockWarnings(); len(clock) > 0 {
 		all = append(all, clock...) // skip the reachability warnings, which would wrongly blame a firewall for the clock problem
 	} else {
