@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/gateways"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	"github.com/meshkv/meshkv/gossip/overlay"
 )
 
@@ -20,7 +22,7 @@ type activeRecords struct {
 
 	// The roster's relays and gateways when the cache was built. This node wants links to them.
 	relays   []string
-	gateways []gateway
+	gateways []gateways.Gateway
 	// spareRelays holds the dormant records that rank highest as relays for this node. It is
 	// nil until relayRecords needs it.
 	spareRelays []*record
@@ -35,17 +37,17 @@ func (r *roster) dormant(rec *record) bool {
 	settled := (m.Status == StatusAlive || m.Status == StatusLeft) && rec.suspectUntil.IsZero() && !rec.orphan()
 	linkless := rec.link == nil && rec.linklessSince.IsZero() && !rec.unlinked
 	pending := rec.joinOnce || rec.futureInc != 0 || m.reportsIsolation || rec.claimDialsLeft != 0
-	direct := len(m.relays) == 0 && rec.path.Idle()
+	direct := len(m.relays) == 0 && rec.path.Idle() && !r.search.IsBlocked(m.Name)
 	return settled && linkless && !pending && direct && !r.wants(m.Name)
 }
 
 // activeRecords returns the records that may need work, sorted by name.
 func (r *roster) activeRecords() []*record {
-	sameName := func(a, b gateway) bool { return a.name == b.name }
-	if !r.active.stale && slices.Equal(r.active.relays, r.relays) && slices.EqualFunc(r.active.gateways, r.search.gateways, sameName) {
+	sameName := func(a, b gateways.Gateway) bool { return a.Name == b.Name }
+	if !r.active.stale && slices.Equal(r.active.relays, r.relays.Wanted()) && slices.EqualFunc(r.active.gateways, r.search.Gateways(), sameName) {
 		return r.active.records
 	}
-	a := activeRecords{dormantLevel: math.MaxInt, relays: slices.Clone(r.relays), gateways: slices.Clone(r.search.gateways)}
+	a := activeRecords{dormantLevel: math.MaxInt, relays: slices.Clone(r.relays.Wanted()), gateways: slices.Clone(r.search.Gateways())}
 	for _, rec := range r.order {
 		switch m := &rec.member; {
 		case !r.dormant(rec):
@@ -69,8 +71,8 @@ func (r *roster) relayRecords() []*record {
 			_, isActive := slices.BinarySearchFunc(active, rec.member.Name, compareName)
 			return isActive
 		})
-		r.active.spareRelays = make([]*record, 0, maxRelays)
-		for _, name := range overlay.Relays(r.self.name, r.relayCandidates(dormant), maxRelays) {
+		r.active.spareRelays = make([]*record, 0, relays.Max)
+		for _, name := range overlay.Relays(r.self.name, r.relayCandidates(dormant), relays.Max) {
 			r.active.spareRelays = append(r.active.spareRelays, r.records[name])
 		}
 	}

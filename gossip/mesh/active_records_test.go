@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/gossip/overlay"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -45,9 +46,9 @@ func TestRelayChoiceSkipsDormantMembers(t *testing.T) {
 		r.updateMember(epoch, m)
 	}
 	for range 5 {
-		want := overlay.Relays("m", r.relayCandidates(r.order), maxRelays)
-		r.relays = overlay.Relays("m", r.relayCandidates(r.relayRecords()), maxRelays)
-		expect(t, "relays", r.relays, want)
+		want := overlay.Relays("m", r.relayCandidates(r.order), relays.Max)
+		r.relays.Choose(epoch, relays.Need{Candidates: r.relayCandidates(r.relayRecords())}, func(string) relays.Link { return relays.Link{} })
+		expect(t, "relays", r.relays.Wanted(), want)
 		r.tick(epoch, 9)
 		visited := r.relayRecords()
 		if allocs := testing.AllocsPerRun(1, func() { r.activeRecords() }); allocs > 0 || len(visited) > 20 {

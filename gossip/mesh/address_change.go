@@ -176,7 +176,8 @@ func (m *Mesh) adoptAddress() {
 	*a = addressing{changed: make(chan struct{})}
 	// Discard the NAT state and the reachability results, which applied to the old
 	// address.
-	m.relays, m.roster.relays, m.roster.inbound = publishedRelays{}, nil, paths.Inbound{}
+	m.roster.relays.Reset()
+	m.roster.inbound = paths.Inbound{}
 	for _, rec := range m.roster.order {
 		rec.path.DialIn = paths.Untested
 	}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	refusalnote "github.com/meshkv/meshkv/internal/base/refusal"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
@@ -102,7 +103,7 @@ func TestNearestRelayIsTheRendezvous(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		nodes := c.form(maxRelays+2, nil)
+		nodes := c.form(relays.Max+2, nil)
 		for i, name := range []string{"h", "i"} {
 			near := nodes[i].self.name
 			for _, n := range nodes {
@@ -112,11 +113,10 @@ func TestNearestRelayIsTheRendezvous(t *testing.T) {
 			}
 			h := c.start(name, incNow(9), behindNAT, nodes[0].Addr())
 			time.Sleep(waitTimeout)
-			for range 20 {
-				if got := h.pickRendezvous(""); got != near {
-					t.Fatalf("%s meets at %q, want %s", name, got, near)
-				}
-			}
+			h.Mesh.mu.Lock()
+			got := h.roster.meetingPoints(time.Now(), "", h.relayLink)
+			h.Mesh.mu.Unlock()
+			expect(t, "meeting points of "+name, got, []string{near})
 		}
 	})
 }
@@ -126,11 +126,11 @@ func TestRendezvousAvoidsAnUnreachableRelay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		relays := c.form(2, nil)
-		near, far := relays[0].self.name, relays[1].self.name
+		public := c.form(2, nil)
+		near, far := public[0].self.name, public[1].self.name
 		c.net.SetDelay(testnet.Route{From: "h", To: far}, 150*time.Millisecond)
-		h, i := c.start("h", incNow(8), behindNAT, relays[1].Addr()), c.start("i", incNow(9), behindNAT, relays[1].Addr())
-		waitFullMesh(waitTimeout, h, i, relays[0], relays[1])
+		h, i := c.start("h", incNow(8), behindNAT, public[1].Addr()), c.start("i", incNow(9), behindNAT, public[1].Addr())
+		waitFullMesh(waitTimeout, h, i, public[0], public[1])
 		time.Sleep(waitTimeout)
 		c.net.Block(testnet.Route{From: "i", To: near, Traffic: testnet.Requests})
 		h.reaches(i)

@@ -65,11 +65,11 @@ func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGrou
 	}
 	m.refreshLinkLiveness(now)
 	m.roster.monitor.NotePings(now, m.swim.Pings.Load())
-	wasPartial := m.roster.partial()
+	wasPartial := m.roster.search.Partial()
 	acts := m.roster.tick(now, maxDialing-int(m.dialing.Load()))
 	var obsolete []*Link // to be replaced by direct or encrypted links
-	if wasPartial && !m.roster.partial() {
-		obsolete = m.relayedLinks()
+	if wasPartial && !m.roster.search.Partial() {
+		obsolete = relayedLinks(m.byName)
 	}
 	if l := m.roster.local(now); l != m.local() {
 		m.condition.Store(&l)

@@ -16,9 +16,8 @@
 //
 // A member that cannot be dialed, such as one behind NAT, receives membership packets
 // over its links, and opens connections itself when a peer requests one (a reverse
-// dial). If neither side can be dialed, a third member relays the connection. See
-// relay.go and rendezvous.go. A node that reaches only some members works through those
-// that reach the rest; see gateway.go.
+// dial). If neither side can be dialed, a third member relays the connection. A node
+// that reaches only some members works through gateways, which reach the rest.
 //
 // # Guarantees
 //
@@ -42,10 +41,14 @@
 //
 // # Structure and concurrency
 //
-// Three internal packages own the state. Package swim runs serf, and alone knows the
+// Internal packages own the state. Package swim runs serf, and alone knows the
 // libraries. Package liveness judges a member from the evidence, and has the rules that
 // depart from SWIM. Package paths has one record per peer, from which it chooses a route
 // and derives a [Path]. swim_host.go and routes.go connect them to this package.
+//
+// Packages relays and gateways choose the members that pass on this node's traffic, and
+// package detour carries the streams. relay.go, gateway_search.go, gateway.go and
+// rendezvous.go connect them to this package.
 //
 // The roster holds the members, and decides whom to dial and which of two links to keep.
 // It uses no sockets and takes the time as an argument. Mesh drives the roster under one

@@ -28,7 +28,7 @@ type peerConn struct {
 	*nowait.TLS
 	peer    trust.Peer
 	t       *transport
-	reverse bool // the dialed node could not be reached, and opened the connection itself; see reverseConn
+	reverse bool // the dialed node could not be reached, and opened the connection itself; see detour.Conn
 }
 
 func (c *peerConn) Close() error {

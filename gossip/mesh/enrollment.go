@@ -42,7 +42,7 @@ type forwardedKey struct{}
 func IsForwarded(ctx context.Context) bool { return ctx.Value(forwardedKey{}) == true }
 
 // markForwarded sends forwardedByte on a new raw stream that this node opened for another
-// machine. A reverseConn needs none: the last gateway on its path has sent the byte, or the
+// machine. A detour.Conn needs none: the last gateway on its path has sent the byte, or the
 // other end has dialed out.
 func markForwarded(conn net.Conn) (err error) {
 	if !isReverseConn(conn) {
@@ -114,7 +114,7 @@ func (m *Mesh) forwardEnrollment(ctx context.Context, conn net.Conn, identified 
 	}
 	if _, err := other.Write([]byte{tlsRecord}); err == nil {
 		// Hide CloseWrite, so that the client cannot keep its slot after the server has closed.
-		m.copyBothWays(struct{ net.Conn }{conn}, other)
+		m.transport.copier.Copy(struct{ net.Conn }{conn}, other)
 	}
 }
 

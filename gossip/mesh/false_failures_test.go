@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/gateways"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/gossip/overlay"
@@ -122,7 +123,7 @@ func TestIndirectPingOverLink(t *testing.T) {
 		c.restrict(nameOf(8), nameOf(0))
 		time.Sleep(10 * time.Second) // until the broken links have closed
 		before := nodes[8].Stats().Suspicions
-		time.Sleep(outageDelay / 2)
+		time.Sleep(gateways.OutageDelay / 2)
 		if got := nodes[8].Stats().Suspicions - before; got > 0 {
 			t.Errorf("the node suspected healthy members %d times", got)
 		}

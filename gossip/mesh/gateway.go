@@ -4,41 +4,30 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 	"net"
-	"sync"
-	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/detour"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/gateways"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
-// A node is partially connected if there are members that it cannot dial and that
-// cannot dial it, as on the two sides of a host with a published address. Such a node
-// works through gateways: members that it reaches, and that reach the others.
-// gateway_search.go finds them.
+// This file carries the traffic of partially connected nodes; see package gateways.
 //
-// The node publishes its gateways as its relays, so the others reach it like a member
-// behind NAT (see relay.go). In the other direction, it sends packets over its link to
-// a gateway (packetGateway), and asks a gateway to open its streams. Links are such
-// streams, so the topology is the same as in a flat network. In a secured cluster, TLS
-// runs end to end.
-//
-// A stream to a gateway starts with a kindGateway handshake, followed by
-// [id u64] [hops u8]. The gateway connects to the member with that ID, answers with one
-// byte, which is the number of gateways on the path, and then copies data. It may use a
-// gateway of its own if hops is not 0.
+// Such a node publishes its gateways as its relays, so the others reach it like a member
+// behind NAT. In the other direction, it sends packets over its link to a gateway
+// (packetGateway), and asks a gateway to open its streams, with a kindGateway handshake
+// that package detour continues. Links are such streams, so the topology is the same as in
+// a flat network.
 //
 // A gateway is not an open relay. It serves only members, takes a member ID instead of
 // an address, and connects only to an address at which that member has completed a
 // handshake.
-const (
-	maxGatewayHops  = 2    // gateways on one path: one for each site
-	maxGatewayConns = 4096 // streams that one gateway carries
-)
+
+const maxGatewayConns = 4096 // streams that one gateway carries
 
 // A target is the member that a dial is meant for, with the detours that the dial may
 // take. The zero target allows only a direct dial.
@@ -53,7 +42,7 @@ func anyRoute(name string) target {
 	if name == "" {
 		return target{}
 	}
-	return target{name: name, reverse: true, hops: maxGatewayHops}
+	return target{name: name, reverse: true, hops: gateways.MaxHops}
 }
 
 // A gatewayRoute is a gateway in a routeTable.
@@ -62,18 +51,14 @@ type gatewayRoute struct {
 	link       *Link // nil if there is none
 }
 
-// gatewayRoutes returns the routes to this node's gateways. m.mu must be held.
-func (m *Mesh) gatewayRoutes() (all []gatewayRoute) {
-	for _, g := range m.roster.search.gateways {
-		all = append(all, m.gatewayRoute(g))
+// gatewayRoutes returns the routes to gateways or candidates. m.mu must be held.
+func (m *Mesh) gatewayRoutes(all []gateways.Gateway) (routes []gatewayRoute) {
+	for _, g := range all {
+		addr, _ := m.roster.meshAddr(g.Name) // if the member has just been reaped, the dial fails
+		addr = cmp.Or(g.SeedAddr, m.transport.route(g.Name).address(addr))
+		routes = append(routes, gatewayRoute{name: g.Name, addr: addr, link: m.byName[g.Name]})
 	}
-	return all
-}
-
-// gatewayRoute returns the route to a gateway or a candidate. m.mu must be held.
-func (m *Mesh) gatewayRoute(g gateway) gatewayRoute {
-	addr, _ := m.roster.meshAddr(g.name) // if the member has just been reaped, the dial fails
-	return gatewayRoute{name: g.name, addr: cmp.Or(g.seedAddr, m.transport.route(g.name).address(addr)), link: m.byName[g.name]}
+	return routes
 }
 
 // gateways returns this node's gateways.
@@ -105,38 +90,27 @@ func (t *transport) gatewaysTo(name string, hops byte) (usable []gatewayRoute) {
 
 // dialThroughAny opens a stream through the gateway that succeeds first. Gateways to
 // different sites reach different members, so it remembers that gateway.
-func (t *transport) dialThroughAny(ctx context.Context, gateways []gatewayRoute, to target) (conn net.Conn, err error) {
-	ctx, cancel := context.WithCancel(ctx)
+func (t *transport) dialThroughAny(ctx context.Context, via []gatewayRoute, to target) (net.Conn, error) {
+	remember := func(i int, reached bool) { t.router.noteGateway(to.name, via[i].name, reached) }
+	return detour.DialFirst(ctx, len(via), t.dialerThrough(via, to), remember)
+}
+
+// countHops asks all candidates for a stream to the named member; see detour.CountHops.
+func (t *transport) countHops(ctx context.Context, candidates []gatewayRoute, name string) []byte {
+	ctx, cancel := context.WithTimeout(ctx, t.detourTimeout())
 	defer cancel()
-	var wg sync.WaitGroup
-	var mu sync.Mutex // protects conn and err
-	for _, g := range gateways {
-		wg.Go(func() {
-			c, _, dialErr := t.router.dialThrough(ctx, g, to)
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case conn == nil && dialErr == nil:
-				conn, err = c, nil
-				t.router.noteGateway(to.name, g.name, true)
-				cancel()
-			case conn == nil:
-				err = dialErr
-				t.router.noteGateway(to.name, g.name, false)
-			case dialErr == nil:
-				c.Close()
-			}
-		})
-	}
-	wg.Wait()
-	return conn, err
+	return detour.CountHops(ctx, len(candidates), t.dialerThrough(candidates, anyRoute(name)))
+}
+
+func (t *transport) dialerThrough(via []gatewayRoute, to target) detour.DialFunc {
+	return func(ctx context.Context, i int) (net.Conn, byte, error) { return t.router.dialThrough(ctx, via[i], to) }
 }
 
 // sendThroughGateway sends packet b to the named member through one of the given gateways. The
 // packet may pass hops gateways, including that one.
-func (t *transport) sendThroughGateway(b []byte, name string, gateways []gatewayRoute, hops byte) {
-	p := binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, memberID(name))
-	t.tunnel(gateways[t.nextRelay.Add(1)%uint32(len(gateways))].link, append(append(p, hops-1), b...))
+func (t *transport) sendThroughGateway(b []byte, name string, via []gatewayRoute, hops byte) {
+	p := binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, relays.ID(name))
+	t.tunnel(via[t.nextRelay.Add(1)%uint32(len(via))].link, append(append(p, hops-1), b...))
 }
 
 func isGatewayPacket(b []byte) bool {
@@ -145,7 +119,7 @@ func isGatewayPacket(b []byte) bool {
 
 // passPacket passes on a packetGateway that arrived on a link.
 func (m *Mesh) passPacket(p []byte) {
-	hops, b := min(p[gatewayHeaderSize-1], maxGatewayHops-1), p[gatewayHeaderSize:]
+	hops, b := min(p[gatewayHeaderSize-1], gateways.MaxHops-1), p[gatewayHeaderSize:]
 	var to swim.Address
 	m.mu.Lock()
 	if rec := m.roster.ids[binary.BigEndian.Uint64(p[2:])]; rec != nil {
@@ -161,13 +135,12 @@ func (m *Mesh) passPacket(p []byte) {
 	m.count.inc(&m.count.PacketsPassed)
 	// A gateway that is partially connected itself does not know on which side the
 	// member is, so it sends the packet both ways.
-	if gateways := m.transport.gatewaysTo(to.Name, hops); m.transport.route(to.Name).ForPacket(len(gateways) > 0) == paths.Gateway {
-		m.transport.sendThroughGateway(b, to.Name, gateways, hops)
+	via := m.transport.gatewaysTo(to.Name, hops)
+	if m.transport.route(to.Name).ForPacket(len(via) > 0) == paths.Gateway {
+		m.transport.sendThroughGateway(b, to.Name, via, hops)
 	}
 	_ = m.transport.sendWithin(b, to, 0) // best effort, like any datagram
 }
-
-var errGateway = errors.New("the gateway cannot connect to the node")
 
 // dialThrough opens a stream to a member through gateway g. It also returns the number
 // of gateways on the path.
@@ -178,16 +151,11 @@ func (m *Mesh) dialThrough(ctx context.Context, g gatewayRoute, to target) (_ ne
 	if err != nil {
 		return nil, 0, fmt.Errorf("connect to gateway %s: %w", g.name, err)
 	}
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	var answer [1]byte
-	if _, err = conn.Write(append(binary.BigEndian.AppendUint64(nil, memberID(to.name)), to.hops-1)); err == nil {
-		_, err = io.ReadFull(conn, answer[:])
+	conn, hops, err = detour.ThroughGateway(ctx, conn, relays.ID(to.name), to.hops)
+	if err != nil {
+		return nil, 0, fmt.Errorf("%w (gateway %s, node %s)", err, g.name, to.name)
 	}
-	if !stop() || err != nil {
-		conn.Close()
-		return nil, 0, fmt.Errorf("%w (gateway %s, node %s)", errGateway, g.name, to.name)
-	}
-	return &reverseConn{conn}, answer[0], nil
+	return conn, hops, nil
 }
 
 // acceptGateway accepts a kindGateway stream if its sender is a member.
@@ -201,31 +169,6 @@ func (m *Mesh) acceptGateway(ctx context.Context, conn net.Conn, peer hello) {
 		return
 	}
 	m.acceptService(ctx, &m.gateway, conn, peer)
-}
-
-// handleGatewayConn connects conn to the member that it names, and closes conn.
-func (m *Mesh) handleGatewayConn(ctx context.Context, conn net.Conn) {
-	defer conn.Close()
-	var request [8 + 1]byte
-	conn.SetDeadline(time.Now().Add(helloTimeout))
-	if _, err := io.ReadFull(conn, request[:]); err != nil {
-		return
-	}
-	conn.SetDeadline(time.Time{})
-	other, err := m.connectMember(ctx, binary.BigEndian.Uint64(request[:]), min(request[8], maxGatewayHops-1))
-	if err != nil {
-		m.cfg.Logger.Debug("cannot open the connection that a member requested from this node as its gateway", "from", conn.RemoteAddr().String(), "err", err)
-		return
-	}
-	defer other.Close()
-	defer context.AfterFunc(ctx, func() { other.Close() })()
-	hops := byte(1)
-	if isReverseConn(other) {
-		hops++
-	}
-	if _, err := conn.Write([]byte{hops}); err == nil {
-		m.copyBothWays(conn, other)
-	}
 }
 
 // connectMember opens a raw stream to the mesh port of the live member with the given
@@ -248,8 +191,8 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 	defer cancel()
 	// Any member can advertise any address, so check what listens there.
 	if !verified {
-		gateways, timeout := m.transport.gatewaysTo(v.Name, hops), m.transport.dialTimeout+m.transport.trips(handshakeTrips)
-		onward := len(gateways) > 0
+		via, timeout := m.transport.gatewaysTo(v.Name, hops), m.transport.dialTimeout+m.transport.trips(handshakeTrips)
+		onward := len(via) > 0
 		if onward {
 			timeout = m.transport.briefTimeout(handshakeTrips)
 		}
@@ -257,7 +200,7 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 		defer stop()
 		switch err := m.verifyMember(direct, v.Addr, v.Name); {
 		case err != nil && onward: // the next gateway checks the address
-			return m.transport.dialThroughAny(ctx, gateways, to)
+			return m.transport.dialThroughAny(ctx, via, to)
 		case err != nil:
 			return nil, err
 		}
@@ -277,10 +220,9 @@ func (m *Mesh) connectMember(ctx context.Context, id uint64, hops byte) (net.Con
 	return conn, err
 }
 
-// relayedLinks returns the links that were not opened by a direct dial. m.mu must be
-// held.
-func (m *Mesh) relayedLinks() (links []*Link) {
-	for _, l := range m.byName {
+// relayedLinks returns the links that were not opened by a direct dial.
+func relayedLinks(byName map[string]*Link) (links []*Link) {
+	for _, l := range byName {
 		if l.reverse {
 			links = append(links, l)
 		}

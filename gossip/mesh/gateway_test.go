@@ -14,7 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/detour"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/gateways"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/trust"
@@ -50,7 +52,7 @@ func (n *node) reaches(others ...*node) {
 			if time.Since(start) > waitTimeout {
 				for _, o := range others {
 					o.Mesh.mu.Lock()
-					n.t.Logf("%s: gateways %v, relays %v, %d blocked", o.self.name, o.roster.search.gateways, o.relays.names, len(o.roster.blocked()))
+					n.t.Logf("%s: gateways %v, relays %v", o.self.name, o.roster.search.Gateways(), o.roster.relays.Published())
 					o.Mesh.mu.Unlock()
 				}
 				n.t.Fatalf("%s: %v", n.self.name, err)
@@ -198,7 +200,7 @@ func TestGatewaysAfterAnOutage(t *testing.T) {
 		waitFullMesh(waitTimeout, nodes...)
 		outside := nodes[6]
 		c.restrict(nameOf(6), nameOf(0), nameOf(1))
-		time.Sleep(outageDelay + waitTimeout)
+		time.Sleep(gateways.OutageDelay + waitTimeout)
 		waitFullMesh(waitTimeout, nodes...)
 		if m := nodes[3].Members()[6]; !m.Partial || !slices.Equal(m.Via, []string{nameOf(0), nameOf(1)}) {
 			t.Errorf("the node is listed as %+v", m)
@@ -224,7 +226,7 @@ func TestDeadGatewayIsReplaced(t *testing.T) {
 		out.until("the longest backoff", 2*time.Minute, func() bool {
 			out.Mesh.mu.Lock()
 			defer out.Mesh.mu.Unlock()
-			return time.Until(out.roster.search.next) > waitTimeout
+			return time.Until(out.roster.search.Next()) > waitTimeout
 		})
 		c.restrict("out", nameOf(0), nameOf(1))
 		nodes[0].kill()
@@ -252,7 +254,7 @@ func TestGatewayIsNoOpenRelay(t *testing.T) {
 		c.start("e", 14, func(cfg *Config) { cfg.Advertise = service.Addr().String() }, a.Addr())
 		a.sees(waitTimeout, StatusAlive, "e")
 
-		for name, want := range map[string]error{"d": nil, "e": errGateway, "unknown": errGateway} {
+		for name, want := range map[string]error{"d": nil, "e": detour.ErrGateway, "unknown": detour.ErrGateway} {
 			conn, _, err := b.dialThrough(t.Context(), gatewayRoute{name: "a", addr: a.Addr()}, anyRoute(name))
 			if !errors.Is(err, want) {
 				t.Errorf("stream to %s: got %v, want %v", name, err, want)
@@ -270,7 +272,7 @@ func TestGatewayIsNoOpenRelay(t *testing.T) {
 		}
 
 		packet := func(to string, payload ...byte) []byte {
-			return append(append(binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, memberID(to)), 0), payload...)
+			return append(append(binary.BigEndian.AppendUint64([]byte{magicByte, packetGateway}, relays.ID(to)), 0), payload...)
 		}
 		before := a.Stats()
 		c.send(a.Addr(), packet("d", pingMessage, 1)) // not on a link
@@ -315,36 +317,6 @@ func TestForwardedEnrollment(t *testing.T) {
 			}
 		}
 	})
-}
-
-// A member of an old version never searches for gateways. A node that cannot reach it
-// takes gateways only if the node is badly connected itself.
-func TestSearchForOldMember(t *testing.T) {
-	for _, tc := range []struct {
-		name         string
-		level, links int
-		after        time.Duration
-		want         bool
-	}{
-		{"old member, healthy node", protocol.Gateways - 1, 3, time.Hour, false},
-		{"old member, node that has just started", protocol.Gateways - 1, 0, time.Second, false},
-		{"old member, badly connected node", protocol.Gateways - 1, 1, searchDelay, true},
-		{"current member, healthy node", protocol.Gateways, 3, searchDelay, true},
-	} {
-		r := testRoster("m", 5)
-		for i, name := range []string{"a", "b", "c", "blocked"} {
-			m := member(name, 1, StatusAlive)
-			m.Level = tc.level
-			r.updateMember(epoch, m)
-			if i < tc.links {
-				r.linkUp(epoch, peer(name, 1), true)
-			}
-		}
-		r.noteBlocked(epoch, "blocked")
-		if _, got := r.tickSearch(epoch.Add(tc.after)); got != tc.want {
-			t.Errorf("%s: searches: %v, want %v", tc.name, got, tc.want)
-		}
-	}
 }
 
 // A server can tell which enrollments come from another node's address. One client cannot

@@ -57,8 +57,8 @@ func (m *Mesh) tags() map[string]string {
 	if b := m.roster.cluster.ids; len(b) > 0 {
 		tags[tagClusterID] = b[0].String()
 	}
-	if m.relays.tag != "" {
-		tags[tagRelays] = m.relays.tag
+	if tag := m.roster.relays.Tag(); tag != "" {
+		tags[tagRelays] = tag
 	}
 	return tags
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
@@ -142,7 +143,7 @@ func tagsOf(m Member, cluster string) map[string]string {
 	set(tagAPI, m.APIAddr)
 	set(tagCluster, cluster)
 	set(tagAlternates, m.alternates)
-	set(tagDirect, joinIDs(m.direct))
+	set(tagDirect, relays.JoinIDs(m.direct))
 	if m.Secured {
 		tags[tagSecured] = "1"
 	}
@@ -164,9 +165,9 @@ func memberOf(name, addr string, tags map[string]string, status Status) Member {
 	if r := tags[tagRoles]; r != "" {
 		m.Roles = strings.Split(r, ",")
 	}
-	m.relays, m.natExpected = parseRelays(tags[tagRelays])
-	m.direct, m.alternates = parseIDs(tags[tagDirect], maxDirect), tags[tagAlternates]
-	m.Partial = strings.HasPrefix(tags[tagRelays], partialMark)
+	via := relays.ParseTag(tags[tagRelays])
+	m.relays, m.natExpected, m.Partial = via.Relays, via.NATExpected, via.Partial
+	m.direct, m.alternates = relays.ParseIDs(tags[tagDirect], maxDirect), tags[tagAlternates]
 	m.reportsIsolation = status == StatusAlive && tags[tagIsolated] == "1"
 	return m
 }

@@ -70,8 +70,6 @@ type Mesh struct {
 	server     service
 	relay      service // accepts the connections of nodes that meet here because one cannot be dialed; see rendezvous.go
 	gateway    service // accepts the connections of partially connected members; see gateway.go
-	relays     publishedRelays
-	rendezvous rendezvous
 	addressing addressing
 
 	securedVersion uint64 // roster.version at the last updateSecurity
@@ -98,7 +96,7 @@ func New(cfg Config) (*Mesh, error) {
 		host: hostOf(cfg.Network), moved: make(chan struct{}, 1), restartSWIM: make(chan struct{}, 1),
 		addressing:     addressing{changed: make(chan struct{})},
 		clusterChanged: make(chan struct{}, 1), memberAlive: make(chan struct{}, 1),
-		rendezvous: newRendezvous(), pingFailed: make(chan struct{}, 1),
+		pingFailed: make(chan struct{}, 1),
 	}
 	m.api = service{name: "API", kind: kindAPI, limit: cfg.MaxAPIConns, conns: make(chan net.Conn, min(cfg.MaxAPIConns, 256)), count: &m.count.API}
 	m.server = service{name: "consensus", kind: kindServer, limit: maxServerConns, conns: make(chan net.Conn, maxServerConns), count: &m.count.Server}
@@ -109,7 +107,7 @@ func New(cfg Config) (*Mesh, error) {
 		return nil, err
 	}
 	m.transport, m.swim = t, newSWIM(m)
-	t.swim, t.router, t.onReverseDial = m.swim, m, m.rendezvous.enqueue
+	t.swim, t.router = m.swim, m
 	if cfg.Security != nil {
 		t.secure(&cfg)
 	}
@@ -202,7 +200,7 @@ func (m *Mesh) Run(ctx context.Context) error {
 		work.Go(func() { m.verifyAddress(ctx) })
 		work.Go(func() { m.watchAddress(ctx) })
 		work.Go(func() { m.clearRefusal(ctx) })
-		work.Go(func() { m.serveRendezvous(ctx, &work) })
+		work.Go(func() { m.serveDetours(ctx, &work) })
 		err = m.runSWIM(ctx)
 	}
 	cancel(err)
@@ -324,6 +322,7 @@ func (m *Mesh) Stats() Stats {
 	s, c := m.count.stats(), &m.swim.Count
 	s.Joins, s.JoinsDropped, s.Merges = c.Joins.Load(), c.JoinsDropped.Load(), c.Merges.Load()
 	s.PingsVouched, s.PingsVoid = c.PingsVouched.Load(), c.PingsVoid.Load()
+	s.Relayed, s.RelayedBytes = m.transport.copier.Counts()
 	s.Suspicions, s.Refutations = c.Suspicions.Load(), c.Refutations.Load()
 	s.PacketsDropped, s.MessagesDropped, s.WarningsDropped = c.PacketsDropped.Load(), c.MessagesDropped.Load(), c.WarningsDropped.Load()
 	for _, mem := range m.Snapshot().Members {

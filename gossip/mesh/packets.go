@@ -7,14 +7,17 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/detour"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/gateways"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 )
 
 // Besides memberlist's packets, the mesh has three packet types of its own. A
 // packetForward asks the receiver to forward a packet over its link to the member with
 // the given ID. A forwarded packet is never forwarded again. A packetReverseDial asks
-// the receiver to dial the member with the given ID; see rendezvous.go. A packetGateway
+// the receiver to dial the member with the given ID; see package detour. A packetGateway
 // asks the receiver to send a packet to any member; see gateway.go. The formats are:
 //
 //	[0xD6] [packetForward] [id u64] [packet]
@@ -46,16 +49,18 @@ func (t *transport) tunnel(l *Link, b []byte) {
 }
 
 // send sends a packet to a member on the path that its route prescribes.
-func (t *transport) send(b []byte, to swim.Address) error { return t.sendWithin(b, to, maxGatewayHops) }
+func (t *transport) send(b []byte, to swim.Address) error {
+	return t.sendWithin(b, to, gateways.MaxHops)
+}
 
 // sendWithin is like send, but lets the packet pass at most the given number of gateways.
 func (t *transport) sendWithin(b []byte, to swim.Address, hops byte) error {
-	rt, gateways := t.route(to.Name), t.gatewaysTo(to.Name, hops)
-	switch rt.ForPacket(len(gateways) > 0) {
+	rt, via := t.route(to.Name), t.gatewaysTo(to.Name, hops)
+	switch rt.ForPacket(len(via) > 0) {
 	case paths.Link:
 		t.tunnel(rt.link, bytes.Clone(b))
 	case paths.Gateway:
-		t.sendThroughGateway(b, to.Name, gateways, hops)
+		t.sendThroughGateway(b, to.Name, via, hops)
 	case paths.Relay:
 		return t.sendThroughRelay(b, to.Name, rt.relays)
 	default:
@@ -68,9 +73,9 @@ func (t *transport) sendWithin(b []byte, to swim.Address, hops byte) error {
 }
 
 // sendThroughRelay asks one of the named member's relays to forward packet b.
-func (t *transport) sendThroughRelay(b []byte, name string, relays []swim.Address) error {
-	relay := relays[t.nextRelay.Add(1)%uint32(len(relays))]
-	p := append(binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, memberID(name)), b...)
+func (t *transport) sendThroughRelay(b []byte, name string, via []swim.Address) error {
+	relay := via[t.nextRelay.Add(1)%uint32(len(via))]
+	p := append(binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, relays.ID(name)), b...)
 	if l := t.route(relay.Name).link; l != nil {
 		t.tunnel(l, p)
 		return nil
@@ -78,13 +83,14 @@ func (t *transport) sendThroughRelay(b []byte, name string, relays []swim.Addres
 	return t.sendUDP(p, relay)
 }
 
-// sendReverseDialRequest sends packet b, a request to open a connection, to a member
+// sendReverseDialRequest sends a request to open a connection to a member
 // that cannot be dialed. It fails if the member can no longer be reached by a detour.
-func (t *transport) sendReverseDialRequest(b []byte, name string) error {
+func (t *transport) sendReverseDialRequest(r detour.Request, name string) error {
 	if !t.route(name).Indirect() {
 		return errNoRoute
 	}
-	return t.send(b, swim.Address{Name: name})
+	b := binary.BigEndian.AppendUint64([]byte{magicByte, packetReverseDial}, r.Token)
+	return t.send(binary.BigEndian.AppendUint64(b, r.At), swim.Address{Name: name})
 }
 
 var errNoRoute = errors.New("the node cannot be dialed directly, and no other node can relay traffic to it")
@@ -113,7 +119,7 @@ func (t *transport) handleOwnPacket(b []byte) {
 	case len(b) > forwardHeaderSize && b[0] == magicByte && b[1] == packetForward:
 		t.forward(binary.BigEndian.Uint64(b[2:]), b[forwardHeaderSize:])
 	case isReverseDialPacket(b):
-		t.onReverseDial(binary.BigEndian.Uint64(b[2:]), binary.BigEndian.Uint64(b[10:]))
+		t.reverseDials.Add(detour.Request{Token: binary.BigEndian.Uint64(b[2:]), At: binary.BigEndian.Uint64(b[10:])})
 	case len(b) > 0 && b[0] == magicByte:
 		t.count.inc(&t.count.PacketsOurs)
 	default:

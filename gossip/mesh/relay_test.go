@@ -3,13 +3,12 @@ package mesh
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
-	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -60,15 +59,15 @@ func TestStallingRelaysAreReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		nodes := c.form(maxRelays+1, nil)
+		nodes := c.form(relays.Max+1, nil)
 		h := c.start("h", incNow(9), behindNAT, nodes[0].Addr())
-		relays := func() []string {
+		via := func() []string {
 			m, _ := nodes[0].Member("h")
 			return m.Via
 		}
 		waitFullMesh(3*waitTimeout, append(nodes, h)...)
 		time.Sleep(waitTimeout)
-		stalling := relays()
+		stalling := via()
 		for _, name := range stalling {
 			c.net.SetMTU(testnet.Route{From: "h", To: name}, 1300)
 		}
@@ -79,27 +78,13 @@ func TestStallingRelaysAreReplaced(t *testing.T) {
 				}
 			})
 			time.Sleep(time.Second)
-			if got := relays(); second >= 10 && (len(got) != 1 || slices.Contains(stalling, got[0])) {
+			if got := via(); second >= 10 && (len(got) != 1 || slices.Contains(stalling, got[0])) {
 				t.Fatalf("after %d s, the relays are %v; links to %v stall", second, got, stalling)
 			}
 		}
 		c.net.Heal()
-		h.until("all relays are used again", 2*waitTimeout, func() bool { return slices.Equal(relays(), stalling) })
+		h.until("all relays are used again", 2*waitTimeout, func() bool { return slices.Equal(via(), stalling) })
 	})
-}
-
-func TestRelaysTag(t *testing.T) {
-	want := []uint64{memberID("a"), memberID("b"), memberID("c")}
-	for _, natExpected := range []bool{false, true} {
-		if got, e := parseRelays(relaysTag([]string{"a", "b", "c"}, natExpected)); fmt.Sprint(got) != fmt.Sprint(want) || e != natExpected {
-			t.Errorf("got %v, %v, want %v, %v", got, e, want, natExpected)
-		}
-	}
-	for _, bad := range []string{"", ".", "!", "zzzzzzzzzzzzzzzzzzzz"} {
-		if got, _ := parseRelays(bad); len(got) > 0 {
-			t.Errorf("%q: got %v", bad, got)
-		}
-	}
 }
 
 // A packet for an undialable member is forwarded only once, and is dropped if there is
@@ -112,11 +97,11 @@ func TestForwardedPackets(t *testing.T) {
 	}
 	defer tr.Shutdown()
 	pass := func(name string, packet ...byte) {
-		tr.handleOwnPacket(append(binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, memberID(name)), packet...))
+		tr.handleOwnPacket(append(binary.BigEndian.AppendUint64([]byte{magicByte, packetForward}, relays.ID(name)), packet...))
 	}
 	l := newLink(nil, Member{}, Timings{})
 	pass("h", pingMessage, 1) // there is no route table yet
-	tr.routes.Store(&routeTable{links: map[uint64]*Link{memberID("h"): l}})
+	tr.routes.Store(&routeTable{links: map[uint64]*Link{relays.ID("h"): l}})
 	pass("other", pingMessage, 1)
 	pass("h", magicByte, packetForward, 1, 2, 3, 4, 5, 6, 7, 8, pingMessage)
 	for range maxQueuedPackets + 5 {
@@ -131,31 +116,5 @@ func TestForwardedPackets(t *testing.T) {
 	tr.tunnel(l, make([]byte, maxPacket+1))
 	if carried, stranded := count.stats().PacketsCarried, count.stats().PacketsStranded; carried != maxQueuedPackets || stranded != 3+5+1 {
 		t.Errorf("%d packets tunneled, %d dropped", carried, stranded)
-	}
-}
-
-// Two streams with the same token are paired, and a canceled wait leaves no state
-// behind.
-func TestRendezvous(t *testing.T) {
-	m := newRendezvous()
-	a, b := net.Pipe()
-	defer a.Close()
-	defer b.Close()
-	other, met := m.pair(1, a)
-	if _, again := m.pair(1, b); met || !again || <-other != b {
-		t.Error("two streams with the same token were not paired")
-	}
-	other, _ = m.pair(2, a)
-	if late := m.cancel(2, other); late != nil || len(m.waiting) != 0 {
-		t.Errorf("after cancel: got connection %v and %d waiters, want none", late, len(m.waiting))
-	}
-	for i := range uint64(2 * maxReverseDials) {
-		m.enqueue(i, 0)
-	}
-	if len(m.requests) != maxReverseDials {
-		t.Errorf("%d requests queued, want maxReverseDials", len(m.requests))
-	}
-	if i := (reverseDialRequest{token: 3}); !m.tryStart(i) || m.tryStart(i) {
-		t.Error("tryStart must succeed exactly once per token")
 	}
 }

@@ -10,8 +10,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/gateways"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/paths"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/relays"
 )
 
 const (
@@ -46,11 +48,10 @@ type roster struct {
 	rand    *rand.Rand
 	records map[string]*record
 	order   []*record                  // all records, sorted by name
-	ids     map[uint64]*record         // all records, keyed by memberID
+	ids     map[uint64]*record         // all records, keyed by relays.ID
 	addrs   map[netip.AddrPort]*record // the records by the address that serf last reported
 	active  activeRecords
 	version uint64              // incremented when the result of members may have changed
-	relays  []string            // nodes that should forward traffic to this node if it cannot be dialed; it keeps links to them
 	links   int                 // number of records with a link
 	alive   int                 // number of members that serf reports as alive, as of the last tick
 	failed  int                 // number of members that serf reports as failed, as of the last tick
@@ -70,7 +71,8 @@ type roster struct {
 	changed     []string // queue of member names with a pending event, without duplicates
 	left        bool     // this node has left or is shutting down, so no new links are made
 	cluster     clusterState
-	search      gatewaySearch
+	relays      *relays.Selector
+	search      *gateways.Search
 	lists       listSync
 
 	clockConflict ClockConflict // the most recent connection refused because of a clock difference
@@ -81,7 +83,7 @@ type roster struct {
 // serf does not know the peer.
 type record struct {
 	member  Member
-	id      uint64 // memberID of the peer's name
+	id      uint64 // relays.ID of the peer's name
 	link    *linkState
 	bye     uint64 // ID of the process (incarnation) that announced that it is leaving, or 0
 	stopped uint64 // ID of the process that announced that it has stopped, or 0
@@ -161,12 +163,13 @@ type action struct {
 	inc  uint64
 	seed *seed
 
-	candidates []gateway // for actSearch
-	verify     bool      // for actDial: open the link only if the member has this cluster's ID
+	candidates []gateways.Gateway // for actSearch
+	verify     bool               // for actDial: open the link only if the member has this cluster's ID
 }
 
 func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {
 	ro := &roster{self: self, timing: t, rand: r, records: make(map[string]*record), ids: make(map[uint64]*record), addrs: make(map[netip.AddrPort]*record), limit: defaultMaxLinks, active: activeRecords{stale: true}}
+	ro.relays, ro.search = relays.NewSelector(self.name), gateways.NewSearch(r)
 	ro.healLimiter = newRateLimiter(healers, t.Redial)
 	ro.pullLimiter = newRateLimiter(maxPulls, joinBackoff)
 	for _, a := range seeds {
@@ -178,7 +181,7 @@ func newRoster(self hello, seeds []string, t Timings, r *rand.Rand) *roster {
 func (r *roster) record(name string) *record {
 	rec := r.records[name]
 	if rec == nil {
-		rec = &record{id: memberID(name)}
+		rec = &record{id: relays.ID(name)}
 		rec.member.Name = name
 		r.records[name], r.ids[rec.id] = rec, rec
 		at, _ := r.find(name)
@@ -197,6 +200,7 @@ func compareName(rec *record, name string) int { return cmp.Compare(rec.member.N
 func (r *roster) delete(rec *record) {
 	delete(r.records, rec.member.Name)
 	delete(r.ids, rec.id)
+	r.search.Unblock(rec.member.Name)
 	r.indexAddr(rec, Member{})
 	r.active.stale = true
 	if at, ok := r.find(rec.member.Name); ok {

@@ -149,9 +149,7 @@ func (r *roster) linkDown(now time.Time, name string) {
 	rec.path.SetProcess(rec.inc())
 	r.links--
 	r.lists.lastContact = now
-	if r.isGateway(name) { // look for a replacement now, not after the backoff
-		r.search.next, r.search.interval = now, 0
-	}
+	r.search.LinkDown(now, name)
 	if rec.member.Status == StatusUnknown {
 		r.delete(rec)
 		return

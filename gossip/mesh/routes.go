@@ -49,7 +49,7 @@ func (m *Mesh) pathFacts(now time.Time, rec *record) paths.Facts {
 		Alive: member.Status == StatusAlive, Live: status == liveness.Alive || status == liveness.Suspect,
 		Wanted: r.wants(member.Name), Unlinked: rec.unlinked,
 		HasRelays: len(member.relays) > 0, LiveRelays: len(r.liveRelays(rec)) > 0, BehindNAT: member.natExpected,
-		Partial: r.partial(), SelfRelayed: m.natExpected() && len(m.relays.names) > 0,
+		Partial: r.search.Partial(), SelfRelayed: m.natExpected() && len(r.relays.Published()) > 0,
 	}
 	if l := m.byName[member.Name]; l != nil {
 		f.Link = paths.LinkFacts{
@@ -72,10 +72,10 @@ func (m *Mesh) updateRoutes(now time.Time) {
 	var table *routeTable
 	ensureTable := func() {
 		if table == nil {
-			table = &routeTable{byName: make(map[string]route), links: make(map[uint64]*Link), alternates: make(map[string]*record), gateways: m.gatewayRoutes()}
+			table = &routeTable{byName: make(map[string]route), links: make(map[uint64]*Link), alternates: make(map[string]*record), gateways: m.gatewayRoutes(m.roster.search.Gateways())}
 		}
 	}
-	if m.roster.partial() {
+	if m.roster.search.Partial() {
 		ensureTable()
 	}
 	for _, rec := range m.roster.activeRecords() {
@@ -173,7 +173,7 @@ func (m *Mesh) noteUnreachable(name string, inc uint64) {
 	m.roster.noteBlocked(now, name)
 	m.roster.doubtAddress(name)
 	m.roster.editPath(name, func(rec *record, p *paths.Peer) {
-		hasDetour := len(rec.member.relays) > 0 || m.roster.partial()
+		hasDetour := len(rec.member.relays) > 0 || m.roster.search.Partial()
 		changed = hasDetour && p.SetUnreachable(inc, true)
 	})
 	if changed {

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/detour"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/oserr"
@@ -44,11 +45,14 @@ type transport struct {
 	unidentified *connLimiter // limits inbound streams whose protocol is not yet known
 	swim         *swim.Agent
 
-	router        router
-	routes        atomic.Pointer[routeTable] // nil if all members are reached directly
-	distance      atomic.Int64               // the longest round trip of a link without queueing, in ns
-	nextRelay     atomic.Uint32              // round-robin counter for choosing a relay or gateway
-	onReverseDial func(token, at uint64)
+	router    router
+	routes    atomic.Pointer[routeTable] // nil if all members are reached directly
+	distance  atomic.Int64               // the longest round trip of a link without queueing, in ns
+	nextRelay atomic.Uint32              // round-robin counter for choosing a relay or gateway
+
+	copier       *detour.Copier
+	rendezvous   *detour.Rendezvous
+	reverseDials *detour.Inbox
 
 	security            *vault.Vault // nil if traffic is not encrypted
 	permissive          bool
@@ -120,9 +124,11 @@ func newTransport(n Network, bind string, count *counters, dialTimeout time.Dura
 	if err != nil {
 		return nil, err
 	}
+	copier := new(detour.Copier)
 	t := &transport{
 		network: n, count: count, dialTimeout: dialTimeout, tcp: tcp, udp: udp,
 		unidentified: newConnLimiter(maxSniffing, maxSniffing),
+		copier:       copier, rendezvous: detour.NewRendezvous(copier), reverseDials: detour.NewInbox(),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t, nil

@@ -56,7 +56,7 @@ func (r *roster) wants(name string) bool {
 		return true
 	}
 	_, ok := r.want[name]
-	return ok || slices.Contains(r.relays, name) || r.isGateway(name)
+	return ok || slices.Contains(r.relays.Wanted(), name) || r.search.IsGateway(name)
 }
 
 // needsLink reports whether this node wants to keep its existing link to rec's peer. It
@@ -65,7 +65,7 @@ func (r *roster) wants(name string) bool {
 // it, and the link to an isolated member. A node that lacks most of the links that it wants
 // keeps all that it has.
 func (r *roster) needsLink(rec *record) bool {
-	return r.wants(rec.member.Name) || r.needsJoin(rec) || rec.member.reportsIsolation || r.search.keepsLinks
+	return r.wants(rec.member.Name) || r.needsJoin(rec) || rec.member.reportsIsolation || r.search.KeepsLinks()
 }
 
 // setPeerWants records whether the named peer wants to keep its link to this node.

@@ -35,8 +35,6 @@ type Peer struct {
 	Heard time.Time
 	// DialIn is the result of the peer's latest dial-back to this node.
 	DialIn Result
-	// Block is set while the peer may be a reason to use gateways.
-	Block *Block
 	// Gateway names the gateway that carried the last stream to the peer, if any.
 	Gateway string
 
@@ -54,13 +52,6 @@ type process struct {
 	unreachable bool   // a direct dial failed, or reached another node, while a detour existed
 	stalls      stalls
 	addresses   addresses
-}
-
-// A Block records that a direct dial or a ping of a peer failed.
-type Block struct {
-	Inc   uint64    // the process that this node failed to reach
-	Since time.Time // the first failure, or the last search that tested the peer
-	Via   []string  // the gateways that the last successful search found
 }
 
 // Facts are what the rest of the mesh knows about a peer and this node.
@@ -146,7 +137,7 @@ func (p *Peer) Expire(now time.Time, f Facts) {
 // Idle reports whether the record holds nothing that affects a route, impairs the path, or expires.
 func (p *Peer) Idle() bool {
 	tested := p.DialIn != Untested || p.process.dialOut != Untested
-	detoured := p.Block != nil || p.Gateway != "" || p.process.unreachable
+	detoured := p.Gateway != "" || p.process.unreachable
 	impaired := p.udp.count > 0 || p.process.stalls != stalls{}
 	elsewhere := p.Address() != "" || p.process.addresses.failed
 	return !tested && !detoured && !impaired && !elsewhere
