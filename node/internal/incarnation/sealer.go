@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/pulse"
@@ -28,6 +29,9 @@ import (
 
 // sealInterval is how often a [Sealer] wakes up.
 const sealInterval = 8 * pulse.Beat
+
+// sweepBatch is how many records [Sealer.sweep] deletes in one op. That many keys of _seals fit in an update.
+const sweepBatch = 256
 
 // A hex64 is encoded as a hex string, because JSON numbers cannot portably hold 64 bits.
 type hex64 uint64
@@ -226,7 +230,7 @@ func (s *Sealer) sweep(ctx context.Context) error {
 	if !ks.Chosen() {
 		return nil
 	}
-	var obsolete []string
+	var obsolete []client.Change
 	standing := make(map[string]hex64) // by keyspace ID; a proposal is listed before its acceptances
 	for e, err := range ks.List(ctx, "", nil) {
 		if err != nil {
@@ -237,14 +241,14 @@ func (s *Sealer) sweep(ctx context.Context) error {
 		switch {
 		case ofNode && !proposed: // a survey, which is ephemeral
 		case s.removed(id), ofNode && standing[id] != digestOf(e.Value):
-			obsolete = append(obsolete, e.Key)
+			obsolete = append(obsolete, client.Change{Verb: client.VerbDelete, Key: e.Key})
 		case proposed && !ofNode:
 			standing[id] = digestOf(e.Value)
 		}
 	}
-	for _, key := range obsolete {
-		if _, err := ks.Delete(ctx, key, nil); err != nil {
-			return fmt.Errorf("delete an obsolete sealing record: %w", err)
+	for batch := range slices.Chunk(obsolete, sweepBatch) {
+		if _, err := ks.Update(ctx, batch, nil); err != nil {
+			return fmt.Errorf("delete obsolete sealing records: %w", err)
 		}
 	}
 	return nil
