@@ -332,22 +332,23 @@ func (n *Node) buildAPIServers(clients *api.Meter) (err error) {
 }
 
 // register finishes the startup. It persists an upper bound for the node's timestamps,
-// marks the node's previous run as ended, and publishes the node in the member
-// directory. A full disk does not fail the start, because these writes are persisted
+// publishes the node in the member directory, and marks the node's previous run as ended.
+// In that order, the new record replaces the old one, which would otherwise take an op to
+// delete. A full disk does not fail the start, because these writes are persisted
 // once there is free space.
 func (n *Node) register(ctx context.Context) error {
 	if n.writer != nil {
 		if err := n.clock.ExtendAt(ctx, n.cfg.now(), n.writer); err != nil && !errors.Is(err, storage.ErrFull) {
 			return fmt.Errorf("%w: %w", ErrDataDir, err)
 		}
-		if err := n.incarnations.SupersedePrevious(); err != nil {
-			return err
-		}
 	}
-	if err := n.directory.Register(ctx); !errors.Is(err, storage.ErrFull) {
+	if err := n.directory.Register(ctx); err != nil && !errors.Is(err, storage.ErrFull) {
 		return err
 	}
-	return nil
+	if n.writer == nil {
+		return nil
+	}
+	return n.incarnations.SupersedePrevious()
 }
 
 // bindError explains why the node cannot listen on addr. what names the listener, such

@@ -70,19 +70,30 @@ func (m *Manager) persist(inc crdt.Inc) error {
 	return nil
 }
 
+// previousIncarnation returns the incarnation of the node's previous run, or 0 if the data directory has none.
+func previousIncarnation(cfg *Config) crdt.Inc {
+	if cfg.DataDir == "" {
+		return 0
+	}
+	name, previous, err := Last(cfg.DataDir)
+	if err != nil {
+		cfg.Logger.Warn("cannot read this node's previous writer ID (incarnation) from the data directory. Ephemeral keys from before the restart stay hidden, but will be deleted later than usual", "err", err)
+	}
+	if name != cfg.Name || previous == cfg.Env.Inc {
+		return 0
+	}
+	return previous
+}
+
 // SupersedePrevious marks the incarnation (writer ID) of this node's previous run as
 // ended, and records the current incarnation in its place. It is called once at
 // startup, if the node has a data directory.
 func (m *Manager) SupersedePrevious() error {
-	name, previous, err := Last(m.cfg.DataDir)
-	if err != nil {
-		m.log.Warn("cannot read this node's previous writer ID (incarnation) from the data directory. Ephemeral keys from before the restart stay hidden, but will be deleted later than usual", "err", err)
-	}
-	if name == m.cfg.Name && previous != 0 && previous != m.cfg.Env.Inc {
-		m.Close(m.cfg.Now(), previous, m.cfg.Name)
+	if m.previous != 0 {
+		m.Close(m.cfg.Now(), m.previous, m.cfg.Name)
 	}
 	failpoint.Hit("node.incarnation.before-write")
-	err = m.persist(m.cfg.Env.Inc)
+	err := m.persist(m.cfg.Env.Inc)
 	failpoint.Hit("node.incarnation.after-write")
 	m.SaveOrigins()
 	return err

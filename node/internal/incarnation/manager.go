@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -39,8 +40,9 @@ type Config struct {
 // A Manager tracks the incarnations of all nodes, and renews that of its own node. It is
 // safe for concurrent use.
 type Manager struct {
-	cfg Config
-	log *slog.Logger
+	cfg      Config
+	log      *slog.Logger
+	previous crdt.Inc // of the node's previous run, or 0
 
 	// Each of these channels signals one event, and has capacity 1.
 	diskFull chan struct{} // the incarnation file could not be written
@@ -49,5 +51,11 @@ type Manager struct {
 
 // New returns a manager.
 func New(cfg Config) *Manager {
-	return &Manager{cfg: cfg, log: cfg.Logger, diskFull: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
+	m := &Manager{cfg: cfg, log: cfg.Logger, previous: previousIncarnation(&cfg), diskFull: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
+	cfg.Directory.Describe(func(r *peers.Record) {
+		if cfg.Env.Writing() == cfg.Env.Inc { // by the time of a renewal, the members may have forgotten it
+			r.Previous = m.previous
+		}
+	})
+	return m
 }

@@ -66,6 +66,7 @@ func (m *Manager) WatchMembers(ctx context.Context, failing func(), applied func
 				apply(member)
 			}
 			if ev.New != nil {
+				m.noteRestart(ev.New)
 				m.noteRenewal(ev.New)
 			}
 			applied(ev)
@@ -173,6 +174,18 @@ func (m *Manager) notifyReplicas(now time.Time, changed ...crdt.Inc) {
 			ks.OwnerChanged(now, inc)
 		}
 	}
+}
+
+// noteRestart closes the incarnation that another member has closed at its start. Closing changes only
+// the clocks of the replicas, and no op carries it. SWIM reports the restart at different times to
+// different nodes, and meanwhile their clocks would differ and start anti-entropy rounds.
+func (m *Manager) noteRestart(member *peers.Member) {
+	r := member.Record
+	if r == nil || r.Previous == 0 || member.Self || m.cfg.Owners.Get(r.Previous).State == crdt.OwnerClosed {
+		return
+	}
+	m.Close(m.cfg.Now(), r.Previous, member.Name)
+	wait.Notify(m.recheck)
 }
 
 // noteRenewal applies the announcement of a renewal, if a member's record has one. The new

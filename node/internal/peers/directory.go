@@ -3,6 +3,7 @@ package peers
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -48,6 +49,7 @@ type Directory struct {
 	// announceMu keeps an older record of this node from overwriting a newer one.
 	announceMu iomutex.Mutex
 	announced  Record          // the record that was published last; protected by announceMu
+	written    []byte          // the encoding of announced, or nil if writing it failed; protected by announceMu
 	describers []func(*Record) // see Describe; protected by announceMu
 
 	mu         sync.Mutex         // protects the fields below
@@ -186,6 +188,16 @@ func (d *Directory) Run(ctx context.Context) {
 	}
 }
 
+// NoteFrame makes Run replace the view if a frame of the keyspace _members has changed the records.
+// The record of a restarted member is hidden until SWIM reports the member, so it causes no watch event.
+func (d *Directory) NoteFrame() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.records.Root().Data != d.version.entries.Data {
+		wait.Notify(d.changed)
+	}
+}
+
 // Place records the servers that have a Raft replica of a strong keyspace.
 func (d *Directory) Place(name string, servers []string) {
 	servers = slices.Compact(slices.Sorted(slices.Values(servers)))
@@ -267,8 +279,8 @@ func (d *Directory) KeyspaceLevel(keyspace string) int {
 // Holders returns [View.Holders] for the current view.
 func (d *Directory) Holders(keyspace string) []*Member { return d.View().Holders(keyspace) }
 
-// Register publishes this node's record. The record is an ephemeral key: it is hidden
-// while the node counts as failed, and deleted once this run of the node has ended
+// Register publishes this node's record, unless it is unchanged. The record is an ephemeral key:
+// it is hidden while the node counts as failed, and deleted once this run of the node has ended
 // permanently.
 func (d *Directory) Register(ctx context.Context) error { return d.Announce(ctx, 0) }
 
@@ -294,8 +306,14 @@ func (d *Directory) publish(ctx context.Context, next crdt.Inc, o *client.PutOpt
 		r.Next = d.announced.Next // a change of the metadata must not withdraw the announcement
 	}
 	d.announced = r
-	if err := system.PutJSON(ctx, d.records, d.cfg.Name, r, o); err != nil {
+	value, _ := json.Marshal(r) // a record always marshals
+	if o.Acks == 0 && bytes.Equal(value, d.written) {
+		return nil
+	}
+	d.written = nil
+	if _, err := d.records.Put(ctx, d.cfg.Name, value, o); err != nil {
 		return fmt.Errorf("register this node in the member directory: %w", err)
 	}
+	d.written = value
 	return nil
 }

@@ -21,6 +21,9 @@ type Record struct {
 	API   string   `json:"api,omitempty"`         // API address
 	Zone  string   `json:"zone,omitempty"`
 	Roles []string `json:"roles,omitempty"`
+	// Previous is the incarnation that last used the node's data directory, which the node has
+	// closed at its start. Version 0.5 and earlier do not send it.
+	Previous crdt.Inc `json:"previous,omitempty,string"`
 	// Keyspaces lists the keyspaces that the node replicates; "*" means all of them.
 	Keyspaces []string `json:"keyspaces"`
 	// Without lists the keyspaces that the node has left. It overrides Keyspaces.

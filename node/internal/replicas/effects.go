@@ -172,7 +172,10 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace,
 	status := r.machine.Status()
 	r.status.Store(&status)
 	s.describeToPeers(now, r, unflagged)
-	r.mayClaim.Store(kind == knowledge.User && !verified)
+	r.mayClaim.Store(removable(name) && !verified)
+	if unheard {
+		r.entryDue = time.Now().Add(entryGrace)
+	}
 	if unheard && verified && node == knowledge.Synced {
 		r.witnessed = now
 	}

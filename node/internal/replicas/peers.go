@@ -227,7 +227,10 @@ func (s *Set) FrameApplied(ctx context.Context, id string) {
 	if r := s.Get(id); r.Status().Evidence == knowledge.None { // requests may be waiting for the first match
 		s.refresh(r)
 	}
-	if id == holdings.Catalog {
+	switch id {
+	case holdings.Catalog:
 		s.confirmUnshared(ctx)
+	case holdings.Members:
+		s.cfg.Directory.NoteFrame()
 	}
 }

@@ -42,6 +42,10 @@ const claimantGrace = 5 * time.Second
 // test of a hung disk waits.
 const diskTestTimeout = 1500 * time.Millisecond
 
+// removable reports whether the named eventual keyspace can be removed. Any other keyspace stays at its
+// first generation, so its writes need no claim.
+func removable(name string) bool { return !system.IsReadOnly(name) && !system.IsMirror(name) }
+
 // confirmUnshared ends the first stage once the keyspace registry has matched a peer's.
 func (s *Set) confirmUnshared(ctx context.Context) {
 	registry := s.Status(holdings.Catalog)
@@ -80,6 +84,9 @@ func diskResponds(ctx context.Context, w *storage.Writer) bool {
 
 // claimUnshared publishes the claims that r needs once it replicates.
 func (s *Set) claimUnshared(ctx context.Context, r *Replica, verified bool) error {
+	if !removable(r.ID.Name) {
+		return nil
+	}
 	id, _ := s.currentID(r.ID.Name)
 	if err := s.claimForGroup(ctx, id); err != nil || verified {
 		return err
@@ -133,7 +140,7 @@ func (s *Set) ClaimWrites(ctx context.Context, r *Replica) error {
 	return nil
 }
 
-// claimOwnWrites claims the writes that this node has made by itself, such as service registrations.
+// claimOwnWrites claims the writes that this node has made by itself, such as transfers of quota.
 func (s *Set) claimOwnWrites(ctx context.Context, r *Replica) {
 	if !s.NeedsClaim(r) || !slices.Contains(r.Keyspace.Writers(), s.cfg.Env.Writing()) {
 		return

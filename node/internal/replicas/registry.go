@@ -13,6 +13,10 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
+// entryGrace is how long a node waits for the registry entry of a keyspace that a peer has announced,
+// before it writes the entry itself. Announcements overtake entries, most of all at a new node.
+const entryGrace = 10 * time.Second
+
 // WatchRegistry opens, drops and configures replicas as the keyspace registry changes,
 // until ctx is done.
 func (s *Set) WatchRegistry(ctx context.Context) {
@@ -120,6 +124,9 @@ func (s *Set) RepairRegistry(ctx context.Context) {
 		}
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			return
+		}
+		if time.Now().Before(r.entryDue) {
+			continue
 		}
 		if err := s.publishEntry(name); err != nil {
 			s.log.Debug("failed to add a local keyspace to the cluster's list of keyspaces", "keyspace", name, "err", err)

@@ -55,6 +55,7 @@ type Replica struct {
 	claimantsDue atomic.Pointer[time.Time]
 
 	witnessed time.Time // when the node, with the cluster's history, first heard of the keyspace; otherwise zero
+	entryDue  time.Time // see entryGrace; zero unless the node opened the replica on hearing of the keyspace
 	damagedAt time.Time // when Set.RebuildDamaged first found the replica damaged; used only there
 }
 
