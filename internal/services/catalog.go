@@ -98,6 +98,8 @@ type Catalog struct {
 	stopped    chan struct{} // closed by Close
 	stop       sync.Once
 
+	offered atomic.Pointer[offer] // of the running call of Offer, or nil
+
 	heldMarks map[string]bool // the marks of held services that are on disk; owned by prepareNextRun
 
 	changedMu sync.Mutex        // protects changed
@@ -118,8 +120,8 @@ func New(cfg Config) (*Catalog, error) {
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
 		lagging: make(map[string]postponed),
 		publisher: publisher{
-			heartbeatDue: make(chan struct{}, 1),
-			address:      cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
+			heartbeatDue: make(chan struct{}, 1), starting: true,
+			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
 			written: func(key string) { c.view.refresh(c.replica.Load(), key) },
 			failed:  func() { wait.Notify(c.wake) },
 		},
@@ -255,7 +257,7 @@ func (c *Catalog) Run(ctx context.Context) {
 		wg.Go(func() { c.prepareNextRun(ctx) })
 		wg.Go(func() { c.saveHeartbeats(ctx) })
 	}
-	w := worker{Catalog: c}
+	w := worker{Catalog: c, startEnds: time.Now().Add(startTimeout)}
 	var watched *Replica
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -302,6 +304,9 @@ func (c *Catalog) watch(ctx context.Context, replica *Replica) {
 			}
 			if ownerOf(ev.Entry.Key) == c.cfg.Self.Name {
 				c.registry.verify(ev.Entry.Key)
+			}
+			if o := c.offered.Load(); o != nil {
+				o.observe(&ev)
 			}
 		case ev.Type == client.EventResync:
 			mayLackDeletions = true

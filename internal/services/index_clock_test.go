@@ -11,8 +11,10 @@ import (
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 )
 
-func (m mapKeyspace) Put(_ context.Context, key string, value []byte, _ *client.PutOptions) (v client.Version, _ error) {
-	m.values[key] = value
+func (m mapKeyspace) Update(_ context.Context, puts []client.Change, _ *client.UpdateOptions) (v client.Version, _ error) {
+	for _, c := range puts {
+		m.values[c.Key] = c.Value
+	}
 	return v, nil
 }
 
@@ -33,6 +35,7 @@ func TestFirstIndexOfANode(t *testing.T) {
 			r, data, state := catalog.registry, mapKeyspace{values: make(map[string][]byte)}, knowledge.NotSynced
 			catalog.replica.Store(&Replica{data, func() knowledge.State { return state }})
 			r.attach(catalog.replica.Load())
+			r.finishStart()
 			r.repair()
 			if err := catalog.register(client.Service{Name: "mq"}, client.RegisterOptions{}); err != nil || data.values[own] != nil {
 				t.Fatalf("%s: before the initial sync: %v, and published %s", name, err, data.values[own])

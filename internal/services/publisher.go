@@ -16,11 +16,13 @@ import (
 // A publisher is the part of a registry that makes the node's keys equal to its entries.
 // registry.mu protects it.
 type publisher struct {
-	replica *Replica        // nil until the node has a replica
-	address string          // of this node
-	inc     string          // with which this node started
-	running bool            // the node can write to its keyspaces
-	stale   map[string]bool // keys that may differ from the entries
+	replica *Replica // nil until the node has a replica
+	address string   // of this node
+	inc     string   // with which this node started
+	running bool     // the node can write to its keyspaces
+	// starting is set while the writes that can wait are left to a later repair; see canWait.
+	starting bool
+	stale    map[string]bool // keys that may differ from the entries
 
 	// unconfirmed is set if a change of health may be missing from the replica's disk.
 	// Catalog.saveHeartbeats clears it.
@@ -75,42 +77,110 @@ func (r *registry) publishEntry(e *entry) {
 	r.publish(e.key)
 }
 
-// publish writes or deletes key, unless it is already as it should be. If that is not
-// possible now, repair tries again later. The caller holds r.mu.
-func (r *registry) publish(key string) {
-	e := r.entryAt(key)
-	if e != nil && e.lacksIndexes() {
-		r.encode(e)
+// A pendingWrite makes one of the node's keys as it should be.
+type pendingWrite struct {
+	key        string
+	have, want []byte // nil if the key does not, or should not, exist
+}
+
+func (w pendingWrite) change() client.Change {
+	if w.want == nil {
+		return client.Change{Verb: client.VerbDelete, Key: w.key}
 	}
-	want := r.wanted(key)
-	have, err := r.published(key)
+	return client.Change{Verb: client.VerbPut, Key: w.key, Value: w.want}
+}
+
+// publish writes or deletes the keys that are not as they should be, in one op if they fit. If
+// that is not possible now, repair tries again later. The caller holds r.mu.
+func (r *registry) publish(keys ...string) {
+	var writes []pendingWrite
+	for _, key := range keys {
+		e := r.entryAt(key)
+		if e != nil && e.lacksIndexes() {
+			r.encode(e)
+		}
+		have, err := r.published(key)
+		w := pendingWrite{key, have, r.wanted(key)}
+		switch {
+		case err != nil:
+			r.postpone(key, err)
+		case e != nil && e.lacksIndexes():
+			r.postpone(key, client.ErrJoining)
+		case bytes.Equal(w.have, w.want):
+			delete(r.stale, key)
+		case !r.running, r.starting && r.canWait(w):
+			r.postpone(key, client.ErrJoining)
+		default:
+			writes = append(writes, w)
+		}
+	}
+	if len(writes) > 0 {
+		r.write(writes)
+	}
+}
+
+// canWait reports whether the node may postpone w while it starts, in order to publish all its
+// instances in one op. That is so unless a peer could meanwhile serve a wrong record.
+func (r *registry) canWait(w pendingWrite) bool {
+	if w.have == nil {
+		return len(failingChecks(w.key, w.want)) == 0
+	}
+	old := decodeRecord(w.key, w.have)
 	switch {
-	case err != nil:
-	case e != nil && e.lacksIndexes():
-		err = client.ErrJoining
-	case bytes.Equal(have, want):
-		delete(r.stale, key)
+	case old == nil:
+		return false
+	case w.want == nil:
+		return old.Offered // the agent is about to offer it again
+	}
+	old.Inc = r.inc
+	renewed, _ := json.Marshal(old) // a record always marshals
+	return bytes.Equal(renewed, w.want)
+}
+
+// write applies the writes in one op. If they are too large for that, or fail for another reason,
+// it retries each half. The caller holds r.mu.
+func (r *registry) write(writes []pendingWrite) {
+	err := r.update(writes)
+	switch {
+	case err == nil:
+	case len(writes) == 1:
+		r.postpone(writes[0].key, err)
 		return
-	case !r.running:
-		err = client.ErrJoining
-	case want == nil:
-		_, err = r.replica.Delete(context.Background(), key, nil)
 	default:
-		_, err = r.replica.Put(context.Background(), key, want, nil)
-	}
-	if err != nil {
-		r.log.Debug("failed to publish a service; retrying later", "err", err)
-		r.stale[key] = true
-		r.failed()
+		r.write(writes[:len(writes)/2])
+		r.write(writes[len(writes)/2:])
 		return
 	}
-	delete(r.stale, key)
-	if want == nil || !slices.Equal(failingChecks(key, have), failingChecks(key, want)) {
-		r.unconfirmed = true
-		wait.Notify(r.heartbeatDue)
+	for _, w := range writes {
+		delete(r.stale, w.key)
+		if w.want == nil || !slices.Equal(failingChecks(w.key, w.have), failingChecks(w.key, w.want)) {
+			r.unconfirmed = true
+			wait.Notify(r.heartbeatDue)
+		}
+		r.metrics.writes.Inc()
+		r.written(w.key)
 	}
-	r.metrics.writes.Inc()
-	r.written(key)
+}
+
+// update passes the writes to the replica.
+func (r *registry) update(writes []pendingWrite) error {
+	if len(writes) == 1 && writes[0].want == nil { // unlike an update, a delete needs no space on the disk
+		_, err := r.replica.Delete(context.Background(), writes[0].key, nil)
+		return err
+	}
+	changes := make([]client.Change, len(writes))
+	for i, w := range writes {
+		changes[i] = w.change()
+	}
+	_, err := r.replica.Update(context.Background(), changes, nil)
+	return err
+}
+
+// postpone leaves key to repair. The caller holds r.mu.
+func (r *registry) postpone(key string, reason error) {
+	r.log.Debug("failed to publish a service; retrying later", "err", reason)
+	r.stale[key] = true
+	r.failed()
 }
 
 // failingChecks returns the IDs and statuses of the checks that do not pass in an encoded record,
@@ -145,9 +215,11 @@ func (r *registry) attach(replica *Replica) {
 	if r.replica != replica {
 		r.replica, r.learned, r.learnBy = replica, false, time.Time{}
 	}
+	var keys []string
 	for _, e := range r.entries {
-		r.publish(e.key)
+		keys = append(keys, e.key)
 	}
+	r.publish(keys...)
 	if len(r.nodeMeta()) > 0 { // repair knows when it may replace the record of the previous run
 		r.stale[r.ownKey()] = true
 		r.failed()
@@ -163,6 +235,7 @@ func (r *registry) repair() (remain bool) {
 	if !restarting {
 		clear(r.deleted)
 	}
+	var keys []string
 	for key := range r.stale {
 		if r.replica == nil {
 			break
@@ -175,9 +248,25 @@ func (r *registry) repair() (remain bool) {
 				r.deleted[key] = previous
 			}
 		}
-		r.publish(key)
+		keys = append(keys, key)
 	}
+	r.publish(keys...)
 	return len(r.stale) > 0
+}
+
+// finishStart publishes the records that have waited, and makes the registry publish every
+// further change at once. It leaves deletions to repair.
+func (r *registry) finishStart() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.starting = false
+	var keys []string
+	for key := range r.stale {
+		if r.wanted(key) != nil && !r.wouldDropNodeChecks(key) {
+			keys = append(keys, key)
+		}
+	}
+	r.publish(keys...)
 }
 
 // reconcile makes the node's keys in replica equal to its entries now, without waiting for

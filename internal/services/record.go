@@ -22,6 +22,8 @@ type record struct {
 	Service     client.Service       `json:"service"` // without the definitions of its checks
 	Checks      []client.CheckResult `json:"checks,omitempty"`
 	Held        bool                 `json:"held,omitempty"`
+	// Offered marks the instance of Catalog.Offer. Version 0.5 and earlier do not set it.
+	Offered bool `json:"offered,omitempty"`
 	// Inc is the incarnation with which the writer started. Version 0.3 does not set it.
 	Inc string `json:"inc,omitempty"`
 	indexes

@@ -226,7 +226,7 @@ func (r *registry) install(id string, next *definition) {
 // recordOf returns the current state of e. If latest is false, the checks have the output
 // that is replicated. The caller holds r.mu.
 func (r *registry) recordOf(e *entry, latest bool) *record {
-	rec := &record{Node: r.node, NodeAddress: r.address, Service: e.Service, Held: e.held, Inc: r.inc, Checks: []client.CheckResult{}}
+	rec := &record{Node: r.node, NodeAddress: r.address, Service: e.Service, Held: e.held, Offered: e.offered, Inc: r.inc, Checks: []client.CheckResult{}}
 	rec.Service.Checks = nil
 	if e.last != nil {
 		rec.indexes = e.last.indexes

@@ -16,6 +16,9 @@ const (
 	sweepInterval = 5 * time.Minute
 	// relistInterval is how often the worker reads all members while some are unmonitored.
 	relistInterval = 10 * time.Second
+	// startTimeout is how long a starting node waits for its initial sync before it publishes
+	// the records that can wait; see registry.canWait.
+	startTimeout = 2 * time.Second
 )
 
 // A worker does the background work of a Catalog. Catalog.Run owns it. In a cluster that
@@ -32,6 +35,8 @@ type worker struct {
 	relistAt   time.Time // zero unless the list has unmonitored members
 
 	replicaSynced bool // the replica had completed its initial sync at the latest step
+
+	startEnds time.Time // zero once the start has finished
 
 	repaired time.Time
 	sweepAt  time.Time
@@ -68,8 +73,11 @@ func (w *worker) step(now time.Time) time.Duration {
 		w.repaired = time.Time{}
 	}
 	w.replicaSynced = synced
-	w.repair(now)
 	state := sourceState(members, replica)
+	if w.starting(now, state) {
+		state = knowledge.NotSynced // the first answer must have the node's own instances
+	}
+	w.repair(now)
 	if active {
 		w.updateView(state, replica, err == nil)
 	}
@@ -87,6 +95,23 @@ func (w *worker) step(now time.Time) time.Duration {
 		w.againIn(w.sweepAt.Sub(now))
 	}
 	return w.delay
+}
+
+// starting reports whether the node is still collecting its instances, to publish them in one op. It does
+// so until the catalog's sources are synced and Offer has decided, or for startTimeout.
+func (w *worker) starting(now time.Time, state knowledge.State) bool {
+	if w.startEnds.IsZero() {
+		return false
+	}
+	o := w.offered.Load()
+	incomplete := state == knowledge.NotSynced || o != nil && !o.decided.Load()
+	if incomplete && now.Before(w.startEnds) {
+		w.againIn(w.startEnds.Sub(now))
+		return true
+	}
+	w.registry.finishStart()
+	w.startEnds = time.Time{}
+	return false
 }
 
 func (w *worker) againIn(d time.Duration) {
