@@ -129,7 +129,7 @@ type rule struct {
 }
 
 // cores are the deterministic state machines, which do no I/O.
-var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/overlay", "/gossip/reconcile", "/gossip/mesh/internal/liveness", "/gossip/mesh/internal/paths", "/gossip/mesh/internal/relays", "/gossip/mesh/internal/gateways", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/model/program", "/internal/cli/files/plan", "/internal/base/linediff", "/internal/model/revert", "/internal/reversal", "/internal/model/undo", "/internal/model/managed", "/internal/model/reservation"}
+var cores = []string{"/consensus/machine", "/crdt", "/gossip", "/gossip/internal/dotset", "/gossip/internal/outbox", "/gossip/internal/rounds", "/gossip/internal/summary", "/gossip/overlay", "/gossip/reconcile", "/gossip/mesh/internal/liveness", "/gossip/mesh/internal/paths", "/gossip/mesh/internal/relays", "/gossip/mesh/internal/gateways", "/consensus/placement", "/consensus/bridge", "/consensus/keeper", "/node/holdings", "/internal/model/program", "/internal/cli/files/plan", "/internal/base/linediff", "/internal/model/revert", "/internal/reversal", "/internal/model/undo", "/internal/model/managed", "/internal/model/reservation"}
 
 // effects are the standard packages for I/O, concurrency and nondeterminism, which a
 // core must not import.

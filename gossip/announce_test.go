@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 	"github.com/meshkv/meshkv/gossip/overlay"
 )
 
@@ -37,11 +38,11 @@ func TestGraftIsBounded(t *testing.T) {
 	}
 	now := start.Add(50 * time.Millisecond)
 	b.Tick(now)
-	if n, limit := len(b.links["a"].graft), b.cfg.Limits.AnnounceSpans; n == 0 || n > limit {
+	if n, limit := b.links["a"].control.Grafts(), b.cfg.Limits.AnnounceSpans; n == 0 || n > limit {
 		t.Fatalf("%d spans are requested, want 1 to %d", n, limit)
 	}
-	if b.Stats().DropWant == 0 || b.links["a"].need == needNone {
-		t.Fatalf("need %v, stats %+v", b.links["a"].need, b.Stats())
+	if b.Stats().DropWant == 0 || !b.links["a"].rounds.Needs() {
+		t.Fatalf("need %v, stats %+v", needOf(b, "a"), b.Stats())
 	}
 	pump(t, now, a, b)
 	if st := a.Stats(); st.DropMalformed != 0 || st.GraftsReceived != 1 {
@@ -94,10 +95,12 @@ func TestDropsShortenCooldown(t *testing.T) {
 			r := newReplicator("a", 1, Limits{AnnounceSpans: 4, QueueRefs: 4})
 			r.LinkUp(start, "b", RoleDirect)
 			l := r.links["b"]
-			l.cooldown, l.cooldownEnd = maxBackoff, start.UnixNano()+maxBackoff
+			for range 5 {
+				l.rounds.Finish(start.UnixNano())
+			}
 			drop(t, r)
-			if l.cooldown != shortCooldown || l.cooldownEnd != start.UnixNano()+shortCooldown {
-				t.Fatalf("cooldown is %v and ends in %v, want shortCooldown for both", time.Duration(l.cooldown), time.Duration(l.cooldownEnd-start.UnixNano()))
+			if !l.rounds.Cooled(start.UnixNano() + rounds.ShortCooldown) {
+				t.Fatal("the cooldown is still long")
 			}
 		})
 	}
@@ -165,4 +168,9 @@ func TestNoGraftWhileOriginLinkIsUp(t *testing.T) {
 			t.Error("the delayed op was not applied")
 		}
 	}
+}
+
+func needOf(r *Replicator, peer PeerID) rounds.Need {
+	need, _ := r.links[peer].rounds.Need()
+	return need
 }

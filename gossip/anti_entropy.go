@@ -6,23 +6,10 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 	"github.com/meshkv/meshkv/gossip/reconcile"
-	"github.com/meshkv/meshkv/internal/base/backoff"
-)
-
-// A need is the reason why a link needs an anti-entropy round.
-type need uint8
-
-const (
-	needNone     need = iota
-	needSummary       // the peer's Merkle roots differed from ours several times in a row
-	needStart         // the peer's Merkle roots differed from ours when the link came up
-	needGraft         // a missing op could not be requested from the peer directly
-	needBehind        // a send queue overflowed
-	needPeer          // the peer asked for a round
-	needOperator      // the operator allowed a blocked mass deletion
-	needRetry         // the previous round failed
-	needConfirm       // a mass deletion was blocked, and another round must confirm it
 )
 
 // Limits and delays of anti-entropy rounds.
@@ -39,10 +26,6 @@ const (
 	// minRoundMessage is the lowest size limit for an anti-entropy message, however
 	// small the frames are.
 	minRoundMessage = 1 << 10
-	minBackoff      = int64(500 * time.Millisecond)
-	maxBackoff      = int64(30 * time.Second)
-	minCooldown     = int64(2 * time.Second)
-	shortCooldown   = int64(5 * time.Second)
 	busyMs          = 200 // minimum retry delay in a BUSY reply; jitter raises it up to fourfold
 )
 
@@ -52,17 +35,14 @@ var errRound = errors.New("peer violated the anti-entropy protocol")
 // A syncRound is one anti-entropy round with the peer of a link. It is discarded when
 // the link goes down.
 type syncRound struct {
-	id           uint64
-	core         *reconcile.Session
-	slots        Pace // holds the round's concurrency slot
-	outbound     bool
-	bootstrap    bool // this replica was empty when the round started
-	bulk         bool // the peer had many more cells when the round started; see bulkCells
-	paced        bool
-	peerStanding standing // of the peer when the round started
-	// behind means that the round must make up for ops that were dropped from the send
-	// queue. It is copied back to link.behind if the round fails.
-	behind         bool
+	id             uint64
+	core           *reconcile.Session
+	slots          Pace // holds the round's concurrency slot
+	outbound       bool
+	bootstrap      bool // this replica was empty when the round started
+	bulk           bool // the peer had many more cells when the round started; see bulkCells
+	paced          bool
+	peerStanding   standing // of the peer when the round started
 	sent, received uint64
 	activeAt       int64
 	next           []byte // next message to send, already taken from core
@@ -77,31 +57,26 @@ type syncRound struct {
 	differs []Difference // sample of the differences found
 }
 
-// requestRound schedules an anti-entropy round on l, to start after delay at the
-// earliest. If a round is already scheduled, its start time is kept, so that new
-// requests cannot cut short the backoff after a failure. Only a request by the operator
-// (needOperator) overrides the start time.
-func (r *Replicator) requestRound(l *link, why need, delay time.Duration) {
-	if l.need == needNone || why == needOperator {
-		l.need, l.needAt = why, r.nowNs+int64(delay)
-	}
+// requestRound schedules an anti-entropy round on l, to start after delay at the earliest.
+func (r *Replicator) requestRound(l *link, why rounds.Need, delay time.Duration) {
+	l.rounds.Request(why, r.nowNs+int64(delay))
 }
 
 // requestRepair schedules a round on l for announced writes that a GRAFT cannot fetch.
 //
 // Writes that arrived in a round are such writes, so in a sparse topology one round leads to
 // another at every node. A round's cost grows with the number of writers. While nodes keep
-// joining, each round on a link therefore covers at least minCooldown.
+// joining, each round on a link therefore covers at least rounds.MinCooldown.
 func (r *Replicator) requestRepair(l *link) {
 	var delay int64
 	switch {
 	case l.role != RoleTree:
 	case l.round != nil:
-		delay = minCooldown
-	case l.concludedAt != 0:
-		delay = max(0, l.concludedAt+minCooldown-r.nowNs)
+		delay = rounds.MinCooldown
+	case l.rounds.ConcludedAt() != 0:
+		delay = max(0, l.rounds.ConcludedAt()+rounds.MinCooldown-r.nowNs)
 	}
-	r.requestRound(l, needGraft, time.Duration(delay))
+	r.requestRound(l, rounds.Graft, time.Duration(delay))
 }
 
 // startRounds starts the anti-entropy rounds that are due, within the concurrency
@@ -124,14 +99,15 @@ func (r *Replicator) startRounds() {
 			}
 		}
 		if !l.initiator {
-			l.ask, l.summaryDue = true, true
-			l.needAt = r.nowNs + r.summaryEvery(l)
+			l.summaries.Ask()
+			l.rounds.Postpone(r.nowNs + r.summaryEvery(l))
 			// This replica is empty and has asked the peer to fill it. If the peer does
 			// not start the round by the deadline, try other peers before asking this
 			// one again.
 			if l == source {
 				every := int64(r.cfg.Limits.SummaryEvery)
-				r.sourceDeadline, l.needAt = r.nowNs+every, r.nowNs+3*every
+				r.sourceDeadline = r.nowNs + every
+				l.rounds.Postpone(r.nowNs + 3*every)
 			}
 			r.wake(l)
 			continue
@@ -141,15 +117,13 @@ func (r *Replicator) startRounds() {
 		}
 		if r.summaryStale(l) {
 			r.slotsFor(l).End(true)
-			l.ask, l.summaryDue, l.checking = true, true, true
-			l.needAt = r.nowNs + r.summaryEvery(l)
+			l.summaries.Ask()
+			l.rounds.Check(r.nowNs + r.summaryEvery(l))
 			r.wake(l)
 			continue
 		}
-		l.roundsOpened++
-		r.attachRound(l, &syncRound{
-			id: l.roundsOpened, outbound: true, core: reconcile.Open(l.roundsOpened, r.cfg.Seed, r.snapshot()),
-		})
+		id := l.rounds.NextID()
+		r.attachRound(l, &syncRound{id: id, outbound: true, core: reconcile.Open(id, r.cfg.Seed, r.snapshot())})
 		r.stats.SessionsOpened++
 		r.wake(l)
 	}
@@ -158,8 +132,7 @@ func (r *Replicator) startRounds() {
 // mayStart reports whether l needs an anti-entropy round and is allowed to start one
 // now.
 func (r *Replicator) mayStart(l *link) bool {
-	return l.need != needNone && l.round == nil && l.gotHello && !l.broken && !l.choked && !r.choked && !r.tooOld && r.nowNs >= l.needAt &&
-		!r.defersDistantRound(l)
+	return l.rounds.Due(r.nowNs) && l.round == nil && l.gotHello && !l.broken && !l.choked && !r.choked && !r.tooOld && !r.defersDistantRound(l)
 }
 
 // summaryStale reports whether either replica may have changed since the peer last sent
@@ -170,11 +143,12 @@ func (r *Replicator) mayStart(l *link) bool {
 //
 // An empty replica skips this check so that it is filled sooner.
 func (r *Replicator) summaryStale(l *link) bool {
+	need, _ := l.rounds.Need()
 	switch {
-	case l.need == needOperator, l.need == needConfirm, !l.gotSummary, l.summaryAt == r.nowNs, r.replica.Cells().Len() == 0:
+	case need == rounds.Operator, need == rounds.Confirm, !l.summaries.Heard(), l.summaries.HeardAt() == r.nowNs, r.replica.Cells().Len() == 0:
 		return false
 	}
-	return l.need == needRetry || l.rootAtSummary != r.root()
+	return need == rounds.Retry || !l.summaries.ComparedWith(r.root())
 }
 
 // attachRound makes round the active anti-entropy round of l.
@@ -183,11 +157,11 @@ func (r *Replicator) attachRound(l *link, round *syncRound) {
 	round.bootstrap = r.replica.Cells().Len() == 0
 	round.bulk = r.lacksBulk(l)
 	round.core.ScaleWindow(l.windowScale())
-	round.paced = !round.bootstrap && !l.peerEmpty
+	round.paced = !round.bootstrap && !l.summaries.PeerEmpty()
 	round.peerStanding = l.standing
-	round.behind, l.behind = l.behind, false
 	round.activeAt, round.checkedAt = r.nowNs, r.nowNs
-	l.need, l.checking, l.round = needNone, false, round
+	l.rounds.Begin()
+	l.round = round
 }
 
 // detachRound removes the active round from l and releases its concurrency slot. l must
@@ -213,7 +187,7 @@ func (r *Replicator) handleRoundMessage(l *link, env envelope, payload []byte) e
 		return nil
 	case env.link != l.token(): // the message belongs to an earlier connection, or the peer missed our latest hello
 		r.stats.DropStaleSession++
-		l.helloDue = true
+		l.control.Raise(outbox.Hello)
 		return nil
 	}
 	r.stats.SessionBytesReceived += int64(len(payload))
@@ -280,9 +254,8 @@ func (r *Replicator) acceptRound(l *link, id uint64) *syncRound {
 		r.failRound(l)
 	}
 	if r.defersDistantRound(l) || !r.acquireRoundSlot(l, false) {
-		l.busyDue, l.busyID = true, id
 		l.divergence.busyAt = r.nowNs
-		l.busyMs = busyMs + r.cfg.Rand.Uint64N(3*busyMs)
+		l.control.Busy(id, busyMs+r.cfg.Rand.Uint64N(3*busyMs))
 		return nil
 	}
 	round := &syncRound{id: id, core: reconcile.Accept(id, r.cfg.Seed, r.snapshot())}
@@ -317,7 +290,7 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 		return nil
 	}
 	round.decided = true
-	if size(known.Pending) > maxPendingDots || implausibleClock(known.Clock) {
+	if dotset.Size(known.Pending) > maxPendingDots || implausibleClock(known.Clock) {
 		return errRound
 	}
 	var drops []crdt.Dot
@@ -334,11 +307,11 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 		}
 	}
 	r.sampleDeleted(round, dead)
-	if !r.allowDeletes(l.peer, known.Clock, dotsOf(spans)) {
+	if !r.allowDeletes(l.peer, known.Clock, dotset.Of(spans)) {
 		round.blocked, l.deletesHeld = true, true
 		for _, other := range r.sortedLinks { // ask the other peers to confirm the deletions
 			if other != l {
-				r.requestRound(other, needConfirm, 0)
+				r.requestRound(other, rounds.Confirm, 0)
 			}
 		}
 		return nil
@@ -353,7 +326,8 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 	}
 	r.announceLearned(l, learned)
 	r.processChanges()
-	l.concludedAt, l.deletesHeld = r.nowNs, false
+	l.rounds.Conclude(r.nowNs)
+	l.deletesHeld = false
 	r.noteMerged(l, round.peerStanding)
 	if round.bootstrap {
 		r.recheckAfterBootstrap(l)
@@ -384,7 +358,7 @@ func (r *Replicator) unseenDots(theirs *crdt.Clock) (learned crdt.Dots) {
 			learned = append(learned, ours.Missing(e.Dots(inc))...)
 		}
 	}
-	return dotsOf(learned)
+	return dotset.Of(learned)
 }
 
 // announceLearned tells the neighbors that this replica now has the writes in learned.
@@ -399,7 +373,7 @@ func (r *Replicator) announceLearned(from *link, learned crdt.Dots) {
 		for _, sp := range learned {
 			r.announce(l, sp)
 		}
-		l.haveDue = true
+		l.have.Flush()
 		r.wake(l)
 	}
 }
@@ -416,35 +390,21 @@ func (r *Replicator) finishRound(l *link) {
 	r.checkRepeatedDifferences(l, round)
 	r.stats.SessionsDone++
 	r.join.matched = true
-	l.backoff, l.unequal = 0, 0
-	l.cooldown = backoff.Next(l.cooldown, minCooldown, maxBackoff)
-	l.cooldownEnd = r.nowNs + l.cooldown
-	l.summaryDue = true
+	l.rounds.Finish(r.nowNs)
+	l.summaries.Settle()
+	l.summaries.Send()
 	if round.blocked {
-		r.requestRound(l, needConfirm, r.cfg.Limits.FuseRetry)
+		r.requestRound(l, rounds.Confirm, r.cfg.Limits.FuseRetry)
 	}
-}
-
-// shortenCooldown lets differing Merkle roots trigger the next anti-entropy round on l
-// sooner. Call it after dropping data, because only anti-entropy can repair the
-// resulting difference.
-func (r *Replicator) shortenCooldown(l *link) {
-	l.cooldown = min(l.cooldown, shortCooldown)
-	l.cooldownEnd = min(l.cooldownEnd, r.nowNs+shortCooldown)
 }
 
 // failRound discards the unfinished round on l, if any, and schedules a retry with
 // exponential backoff.
 func (r *Replicator) failRound(l *link) {
-	round := l.round
-	if round == nil {
-		return
+	if l.round != nil {
+		r.detachRound(l)
+		l.rounds.Fail(r.nowNs, r.cfg.Rand)
 	}
-	r.detachRound(l)
-	l.behind = l.behind || round.behind
-	l.backoff = backoff.Next(l.backoff, minBackoff, maxBackoff)
-	jitter := r.cfg.Rand.Int64N(l.backoff/2 + 1)
-	r.requestRound(l, needRetry, time.Duration(l.backoff+jitter))
 }
 
 // abortRound discards the round on l, if any, notifies the peer, and schedules a retry.
@@ -453,7 +413,7 @@ func (r *Replicator) abortRound(l *link) {
 		return
 	}
 	r.stats.SessionsAborted++
-	l.abortDue, l.abortID = true, l.round.id
+	l.control.Abort(l.round.id)
 	r.failRound(l)
 }
 
@@ -478,9 +438,8 @@ func (r *Replicator) handleBusy(l *link, id, ms uint64) {
 	r.stats.BusyReceived++
 	l.divergence.busyAt = r.nowNs
 	r.detachRound(l)
-	l.behind = l.behind || round.behind
 	jitter := r.cfg.Rand.Uint64N(ms/2 + 1)
-	r.requestRound(l, needRetry, time.Duration(ms+jitter)*time.Millisecond)
+	l.rounds.Refuse(r.nowNs + int64(ms+jitter)*int64(time.Millisecond))
 }
 
 // tickRounds advances the running anti-entropy rounds. It aborts a round that is idle,

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 // carry moves one frame of at most limit bytes from a to b.
@@ -343,7 +344,7 @@ func TestJoinsShareRounds(t *testing.T) {
 		tickAndPump(t, now, a, b, c)
 		a.LinkDown(c.cfg.Self)
 	}
-	tickAndPump(t, now.Add(time.Duration(minCooldown)), a, b)
+	tickAndPump(t, now.Add(time.Duration(rounds.MinCooldown)), a, b)
 	if cells, rounds := b.Replica().Cells().Len(), b.Stats().SessionsDone; cells != joins || rounds > 6 {
 		t.Errorf("%d of %d cells arrived in %d rounds, want all in at most 6", cells, joins, rounds)
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 // budgetFloor is the size in bytes up to which a send queue is kept even if the node
@@ -31,7 +33,7 @@ func (r *Replicator) SetChoked(now time.Time, on bool) {
 	}
 	slices.SortStableFunc(r.wants, func(a, b want) int { return cmp.Compare(a.due, b.due) })
 	for _, l := range r.sortedLinks {
-		l.chokeDue = true
+		l.control.Raise(outbox.Choke)
 		r.wake(l)
 	}
 }
@@ -48,24 +50,18 @@ func (r *Replicator) handleBehind(l *link) {
 	r.stats.BehindReceived++
 	l.epoch++ // stop relying on this peer to push any writer's ops
 	r.expediteWants()
-	if l.initiator && !(l.inSync && l.rootAtSummary == r.root()) {
-		r.requestRound(l, needBehind, 0)
+	if l.initiator && !(l.summaries.InSync() && l.summaries.ComparedWith(r.root())) {
+		r.requestRound(l, rounds.Behind, 0)
 	}
 }
 
 // enqueue adds op to the send queue of l. The argument bytes is the approximate encoded
 // size of op. If the queue then exceeds a limit, all ops queued on l are dropped.
 func (r *Replicator) enqueue(l *link, op *crdt.Op, bytes int) {
-	q := &l.queue
-	// A large op goes in a separate queue, where small ops can overtake it. An op with
-	// causal dependencies (Seen) must not be overtaken, so it stays in the main queue.
-	if bytes > r.cfg.Limits.LargeBytes && op.Seen == nil {
-		q = &l.large
-	}
-	q.push(op)
-	r.updateQueuedBytes(l)
 	lim := &r.cfg.Limits
-	if l.queuedOps() > lim.QueueRefs || l.queuedBytes > lim.QueueBytes || l.queue.spans+l.large.spans > maxQueueCovers {
+	l.ops.Push(op, bytes > lim.LargeBytes)
+	r.updateQueuedBytes(l)
+	if l.ops.Exceeds(lim.QueueRefs, lim.QueueBytes) {
 		r.overflow(l, &r.stats.DropQueue)
 	}
 	r.wake(l)
@@ -75,19 +71,18 @@ func (r *Replicator) enqueue(l *link, op *crdt.Op, bytes int) {
 // link accepts frames again, NextFrame sends BEHIND to the peer and requests an
 // anti-entropy round.
 func (r *Replicator) overflow(l *link, dropped *int64) {
-	r.shortenCooldown(l)
-	*dropped += int64(l.queuedOps())
+	*dropped += int64(l.ops.Len())
 	r.stats.Overflows++
-	l.queue.reset()
-	l.large.reset()
+	l.ops.Drop()
 	r.updateQueuedBytes(l)
-	l.behind, l.behindDue = true, true
+	l.rounds.FallBehind(r.nowNs)
+	l.control.Raise(outbox.Behind)
 }
 
 // updateQueuedBytes recomputes the size of l's send queues, and records the change for
 // the node-wide Budget.
 func (r *Replicator) updateQueuedBytes(l *link) {
-	n := l.queue.bytes + l.large.bytes
+	n := l.ops.Bytes()
 	r.unchargedBytes += n - l.queuedBytes
 	l.queuedBytes = n
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 func putBytes(t testing.TB, r *Replicator, now time.Time, key string, bytes int) crdt.Dot {
@@ -122,7 +123,7 @@ func TestGraftAtOnceWithoutParent(t *testing.T) {
 					announced()
 				}
 				o := r.tree.origins[1]
-				if asked := len(r.links["other"].graft) > 0; asked == (tc.later && before || tc.later) {
+				if asked := r.links["other"].control.Grafts() > 0; asked == (tc.later && before || tc.later) {
 					t.Fatalf("GRAFT sent = %v, want the opposite", asked)
 				} else if asked && o.mark(r.links["other"])&pruneSent != 0 {
 					t.Error("the grafted link is still marked as pruned")
@@ -154,7 +155,7 @@ func TestBusyParentIsWaitedFor(t *testing.T) {
 				announceLater(t, r, now)
 			}
 			r.Tick(now)
-			if len(r.links["other"].graft) > 0 {
+			if r.links["other"].control.Grafts() > 0 {
 				asked = now.Sub(start)
 				break
 			}
@@ -216,7 +217,7 @@ func TestLargeOpsHaveTheirLane(t *testing.T) {
 				putBytes(t, a, start, fmt.Sprint("small", i, " ", k), 1000)
 			}
 		}
-		queued, large, sent := a.links["b"].queue.len(), a.links["b"].large.len(), a.Stats().LargeSent
+		queued, large, sent := queuedSmall(a.links["b"]), a.links["b"].ops.LargeLen(), a.Stats().LargeSent
 		if queued+large == 0 {
 			break
 		}
@@ -227,7 +228,7 @@ func TestLargeOpsHaveTheirLane(t *testing.T) {
 		if a.Stats().LargeSent > sent+1 {
 			t.Fatal("two large ops in a frame")
 		}
-		if sinceSmall++; queued == 0 || a.links["b"].queue.len() < queued {
+		if sinceSmall++; queued == 0 || queuedSmall(a.links["b"]) < queued {
 			sinceSmall = 0
 		}
 		if sinceSmall > 1 {
@@ -284,8 +285,8 @@ func TestRepliesDoNotStarveTheQueue(t *testing.T) {
 	mustStep(t, a, start, "b", e.Bytes())
 	d := mustPut(t, a, start, "new")
 	carry(t, start, a, b, 1000)
-	if !live(b, d) || len(a.links["b"].replies) == 0 {
-		t.Fatalf("%d replies wait, the new op arrived: %v", len(a.links["b"].replies), live(b, d))
+	if !live(b, d) || !a.links["b"].ops.HasSmall() {
+		t.Fatalf("replies wait: %v; the new op arrived: %v", a.links["b"].ops.HasSmall(), live(b, d))
 	}
 }
 
@@ -367,14 +368,16 @@ func TestChokedNodeStartsNoRound(t *testing.T) {
 		now = now.Add(50 * time.Millisecond)
 		r.Tick(now)
 	}
-	if len(r.links["c"].graft) > 0 {
+	if r.links["c"].control.Grafts() > 0 {
 		t.Error("sent a GRAFT while choked")
 	}
 	r.SetChoked(now, false)
 	r.Tick(now)
 	mustStep(t, r, now, "b", opOf(9, 2))
 	r.Tick(now.Add(10 * time.Second))
-	if need := r.links["c"].need; need != needNone {
+	if need := needOf(r, "c"); need != rounds.None {
 		t.Errorf("an anti-entropy round was requested (need %d)", need)
 	}
 }
+
+func queuedSmall(l *link) int { return l.ops.Len() - l.ops.LargeLen() }

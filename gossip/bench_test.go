@@ -60,7 +60,7 @@ func BenchmarkPut(b *testing.B) {
 					if !busy && i%16 == 0 || busy && i%5000 == 0 {
 						b.StopTimer()
 						for _, l := range r.sortedLinks {
-							drain(&l.queue)
+							l.ops.SendSmall(func(*crdt.Op) bool { return true })
 							l.awake = false
 						}
 						r.TakeWakes()

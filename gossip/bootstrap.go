@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"slices"
 	"time"
+
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 // sourceWait is how long an empty replica waits for newly connected peers to report
@@ -47,7 +49,7 @@ func (r *Replicator) SetNear(peer PeerID, near bool) {
 // canBootstrapFrom reports whether this replica is empty and the peer of l last
 // reported having data.
 func (r *Replicator) canBootstrapFrom(l *link) bool {
-	return r.replica.Cells().Len() == 0 && l.gotSummary && !l.peerEmpty
+	return r.replica.Cells().Len() == 0 && l.summaries.PeerHasData()
 }
 
 // bootstrapSource chooses the link from which to fill this empty replica. It prefers a
@@ -60,7 +62,7 @@ func (r *Replicator) bootstrapSource() (best *link, wait bool) {
 	}
 	for _, l := range r.sortedLinks {
 		switch {
-		case !l.gotSummary && !l.broken && r.nowNs-l.since < sourceWait:
+		case !l.summaries.Heard() && !l.broken && r.nowNs-l.since < sourceWait:
 			return nil, true
 		case !r.canBootstrapFrom(l) || !r.mayStart(l):
 		case best == nil || l.closerThan(best):
@@ -86,7 +88,7 @@ func (r *Replicator) sourceTooSlow(l *link, round *syncRound) bool {
 		return false
 	}
 	return slices.ContainsFunc(r.sortedLinks, func(x *link) bool {
-		return x != l && x.gotHello && x.gotSummary && !x.peerEmpty && !x.broken && !x.choked
+		return x != l && x.gotHello && x.summaries.PeerHasData() && !x.broken && !x.choked
 	})
 }
 
@@ -96,11 +98,11 @@ func (r *Replicator) sourceTooSlow(l *link, round *syncRound) bool {
 // peers for fresh summaries (Merkle roots) to compare.
 func (r *Replicator) recheckAfterBootstrap(l *link) {
 	for _, x := range r.sortedLinks {
-		if x == l || x.need != needStart {
+		if need, _ := x.rounds.Need(); x == l || need != rounds.Start {
 			continue
 		}
-		x.needAt = r.nowNs + int64(r.cfg.Limits.SummaryEvery)
-		x.ask, x.summaryDue = true, true
+		x.rounds.Postpone(r.nowNs + int64(r.cfg.Limits.SummaryEvery))
+		x.summaries.Ask()
 		r.wake(x)
 	}
 }
@@ -144,8 +146,8 @@ func (r *Replicator) Bootstrap() Bootstrap {
 		if round := l.round; round != nil && round.bootstrap && !round.decided {
 			return Bootstrap{Running: true, Peer: l.peer, Total: int(round.core.PeerCells()), Done: int(round.core.Stats().ReceivedCells)}
 		}
-		if empty && l.gotSummary && !l.peerEmpty {
-			b.Running, b.Total = true, max(b.Total, l.peerCells)
+		if empty && l.summaries.PeerHasData() {
+			b.Running, b.Total = true, max(b.Total, l.summaries.PeerCells())
 		}
 	}
 	return b

@@ -1,11 +1,12 @@
 package gossip
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
 )
 
 const (
@@ -265,11 +266,11 @@ func (r *Replicator) proven(l *link, o *origin) bool {
 func (r *Replicator) broadcast(from *link, op *crdt.Op) {
 	r.ring.push(r.nowNs, op)
 	o := r.tree.touch(op.Dot.Inc)
-	bytes := opBytes(op)
+	bytes := outbox.OpBytes(op)
 	large := bytes > r.cfg.Limits.LargeBytes
 	children, planned := r.plannedChildren(op)
 	for _, l := range r.sortedLinks {
-		l.firstOpAt = cmp.Or(l.firstOpAt, r.nowNs)
+		l.summaries.NoteOp(r.nowNs)
 		switch {
 		case l == from || l.role == RoleQuiet:
 		case slices.Contains(children, l), planned && l.role == RoleTree && o.mark(l)&grafted != 0:
@@ -328,14 +329,13 @@ func (r *Replicator) noteDelivered(l *link, o *origin) {
 // summary that follows the op, and this node withdraws its own copy if that is still queued.
 func (r *Replicator) noteDuplicateOp(l *link, op *crdt.Op) {
 	o := r.tree.touch(op.Dot.Inc)
-	if p := o.parentLink(); op.Dot.Seq > 1 || l.role != RoleTree || p == nil || p == l || o.mark(l)&pruneSent != 0 || len(l.prune) >= maxPrunes {
+	if p := o.parentLink(); op.Dot.Seq > 1 || l.role != RoleTree || p == nil || p == l || o.mark(l)&pruneSent != 0 || l.control.Prunes() >= maxPrunes {
 		r.noteDuplicate(l, o)
 		return
 	}
 	o.notePruneSent(l, r.nowNs)
-	l.prune = append(l.prune, o.inc)
-	isCopy := func(queued *crdt.Op) bool { return queued.Dot == op.Dot }
-	if l.queue.len() <= coalesceAbove && len(l.queue.extract(isCopy)) > 0 {
+	l.control.Prune(o.inc)
+	if l.ops.Withdraw(op.Dot) {
 		r.stats.OpsUnqueued++
 		o.set(l, tried, pruned) // the peer would have answered the copy with PRUNE
 		r.updateQueuedBytes(l)
@@ -376,16 +376,17 @@ func (r *Replicator) noteDuplicate(l *link, o *origin) {
 // prune asks the peer of l to stop pushing the ops of o.
 func (r *Replicator) prune(l *link, o *origin) {
 	if o.mark(l)&pruneSent != 0 && r.nowNs-o.lastPruneAt(l) < repruneAfter {
-		l.pruneDue = len(l.prune) > 0 // the earlier PRUNE may still be waiting for a frame
+		l.control.FlushPrunes() // the earlier PRUNE may still be waiting for a frame
 		return
 	}
-	if len(l.prune) >= maxPrunes {
+	if l.control.Prunes() >= maxPrunes {
 		r.stats.DropPrune++ // the next duplicate op triggers another PRUNE
-		l.pruneDue = true
+		l.control.FlushPrunes()
 		return
 	}
 	o.notePruneSent(l, r.nowNs)
-	l.prune, l.pruneDue = append(l.prune, o.inc), true
+	l.control.Prune(o.inc)
+	l.control.FlushPrunes()
 }
 
 // handlePrune handles a PRUNE message, in which the peer asks this node to stop pushing
@@ -418,11 +419,9 @@ func (r *Replicator) unqueuePruned(l *link) {
 		}
 		return originPruned(op.Dot.Inc) && !slices.ContainsFunc(op.Covers, func(sp crdt.Span) bool { return !originPruned(sp.Inc) })
 	}
-	for _, q := range []*queue{&l.queue, &l.large} {
-		for _, op := range q.extract(opPruned) {
-			r.stats.OpsUnqueued++
-			r.announceOp(l, op, false)
-		}
+	for _, op := range l.ops.Extract(opPruned) {
+		r.stats.OpsUnqueued++
+		r.announceOp(l, op, false)
 	}
 	r.updateQueuedBytes(l)
 }
@@ -430,7 +429,7 @@ func (r *Replicator) unqueuePruned(l *link) {
 // graft queues a GRAFT message on l. The message requests the ops with the given dots,
 // and asks the peer to push future ops from the same writers.
 func (r *Replicator) graft(l *link, dots crdt.Dots) {
-	l.graft = l.graft.Union(dots)
+	l.control.Graft(dots)
 	var last crdt.Inc
 	for _, sp := range dots {
 		if sp.Inc != last {
@@ -471,7 +470,7 @@ func (r *Replicator) markGrafted(l *link, dots crdt.Dots) {
 // announcements normally arrive before the primary path delivers the op. Nor are ops that
 // follow a computed tree, unless the writer's parent link has been lost.
 func (r *Replicator) splitUrgent(announcer *link, dots crdt.Dots, large bool) (urgent, rest crdt.Dots) {
-	return split(dots, func(inc crdt.Inc) bool {
+	return dotset.Split(dots, func(inc crdt.Inc) bool {
 		var parent *link
 		if o := r.tree.origins[inc]; o != nil {
 			parent = o.parentLink()

@@ -479,8 +479,8 @@ func TestParents(t *testing.T) {
 				t.Errorf("parent %v", p)
 			}
 			for _, l := range r.sortedLinks {
-				if len(l.prune) != tc.pruned[l.peer] {
-					t.Errorf("%s: %d prunes, want %d", l.peer, len(l.prune), tc.pruned[l.peer])
+				if l.control.Prunes() != tc.pruned[l.peer] {
+					t.Errorf("%s: %d prunes, want %d", l.peer, l.control.Prunes(), tc.pruned[l.peer])
 				}
 			}
 		})
@@ -501,16 +501,16 @@ func TestPruneAgain(t *testing.T) {
 	step(start, "a", op)
 	step(start, "b", op)
 	step(start.Add(999*time.Millisecond), "b", op)
-	if got := r.links["b"].prune; !slices.Equal(got, []crdt.Inc{7}) {
+	if got := r.links["b"].control.TakePrunes(); !slices.Equal(got, []crdt.Inc{7}) {
 		t.Fatalf("prunes %v", got)
 	}
 	step(start.Add(time.Second), "b", op)
-	if got := r.links["b"].prune; !slices.Equal(got, []crdt.Inc{7, 7}) {
+	if got := r.links["b"].control.TakePrunes(); !slices.Equal(got, []crdt.Inc{7}) {
 		t.Fatalf("prunes %v", got)
 	}
 	mustPut(t, r, start, "own")
 	step(start, "a", r.ring.at(r.ring.ops.Len()-1).op)
-	if got := r.links["a"].prune; !slices.Equal(got, []crdt.Inc{9}) {
+	if got := r.links["a"].control.TakePrunes(); !slices.Equal(got, []crdt.Inc{9}) {
 		t.Fatalf("prunes %v", got)
 	}
 }

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 // This file implements causal delivery. In a causally ordered keyspace, a replica
@@ -269,14 +272,14 @@ func (r *Replicator) receiveCausal(l *link, op *crdt.Op) {
 		return
 	}
 	r.noteDelivered(l, o)
-	bytes := opBytes(op)
+	bytes := outbox.OpBytes(op)
 	d, blocked := r.missingDependency(op)
 	// An op whose dependencies are met is exempt from the buffer limits, because that
 	// op is applied next and may unblock buffered ops.
 	if blocked && (len(c.ops) >= r.cfg.Limits.EarlyOps || c.bytes+bytes > r.cfg.Limits.EarlyBytes) {
 		r.stats.DropEarly++
-		r.shortenCooldown(l)
-		r.requestRound(l, needGraft, 0)
+		l.rounds.Hasten(r.nowNs)
+		r.requestRound(l, rounds.Graft, 0)
 		return
 	}
 	c.serial++
@@ -312,7 +315,7 @@ func (r *Replicator) notReceived(dots crdt.Dots) crdt.Dots {
 	if len(missing) == 0 || len(r.causal.ops) == 0 {
 		return missing
 	}
-	return minus(missing, r.causal.dots)
+	return dotset.Minus(missing, r.causal.dots)
 }
 
 // Deliver applies the next buffered op whose dependencies are met, and reports whether
@@ -335,7 +338,7 @@ func (r *Replicator) Deliver(now time.Time) (delivered bool) {
 			continue
 		}
 		delete(c.ops, e.op.Dot)
-		c.bytes -= opBytes(e.op)
+		c.bytes -= outbox.OpBytes(e.op)
 		if r.applyBuffered(e) {
 			return true
 		}
@@ -414,7 +417,7 @@ func (r *Replicator) BufferedCells() int { return len(r.causal.buffered.index) }
 // docs/design/corner-cases.md for how that limits the guarantee.
 func (r *Replicator) AwaitsDependencies() bool {
 	return len(r.causal.buffered.index) > 0 && slices.ContainsFunc(r.sortedLinks, func(l *link) bool {
-		return !l.gotSummary || l.unequal > 0 || l.need != needNone || l.round != nil
+		return !l.summaries.Heard() || l.summaries.Unequal() > 0 || l.rounds.Needs() || l.round != nil
 	})
 }
 

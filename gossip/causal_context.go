@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 )
 
@@ -115,7 +116,7 @@ func (r *Replicator) Lacks(p Past) (missing crdt.Dots, unsure bool) {
 func (r *Replicator) Seek(now time.Time, from crdt.Inc, dots crdt.Dots) {
 	r.beginCall(now)
 	for _, w := range r.wants {
-		dots = minus(dots, w.dots)
+		dots = dotset.Minus(dots, w.dots)
 	}
 	if len(dots) == 0 {
 		return

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 // causalReplicators returns fully linked replicators with causal order turned on.
@@ -270,7 +271,7 @@ func TestBufferedCellsWaitForDependencies(t *testing.T) {
 		b.apply(&crdt.Op{Dot: c.Dot, Key: c.Key, Cell: c, Seen: &crdt.Dots{{Inc: b.Replica().Inc(), Lo: 1, Hi: 1}}})
 		b.processChanges()
 		a.provide(c) // as if from an interrupted anti-entropy round
-		a.requestRound(a.links["b"], needRetry, 0)
+		a.requestRound(a.links["b"], rounds.Retry, 0)
 		for _, r := range all {
 			r.CloseInc(c.Dot.Inc)
 		}

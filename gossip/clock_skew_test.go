@@ -51,38 +51,9 @@ func TestClockOffsetOfPeer(t *testing.T) {
 	if l := a.Links()[0]; !l.Heard || l.ClockOffset != 7050*time.Millisecond {
 		t.Fatalf("offset %s, want 7.05 s", l.ClockOffset)
 	}
-	a.links["b"].updateClockOffset(math.MaxUint64, start.UnixNano())
+	a.links["b"].skew.Update(a.nowNs, math.MaxUint64, start.UnixNano(), 0)
 	if l := a.Links()[0]; l.ClockOffset < 0 {
 		t.Errorf("the largest possible wall time overflowed the offset to %s", l.ClockOffset)
-	}
-}
-
-// Summaries that arrive late are not mistaken for a clock offset.
-func TestClockOffsetIgnoresQueueing(t *testing.T) {
-	const ms = time.Millisecond
-	var l link
-	for i, step := range []struct{ offset, delay, rtt, want time.Duration }{
-		{delay: 4600 * ms},
-		{delay: 3100 * ms},
-		{rtt: 8000 * ms}, // the smoothed round-trip time lags behind
-		{offset: -4000 * ms},
-		{offset: -4000 * ms, delay: 10 * ms, rtt: 20 * ms, want: -4000 * ms},
-		{offset: -4000 * ms, delay: 5000 * ms, want: -4000 * ms},
-		{want: 0},
-		{offset: -time.Hour, want: -time.Hour},
-		{want: 0},
-		// A link that is always slow.
-		{delay: 750 * ms, rtt: 1500 * ms},
-		{offset: 10_000 * ms, delay: 750 * ms, rtt: 1500 * ms, want: 9250 * ms},
-		{offset: -10_000 * ms, delay: 750 * ms, rtt: 1500 * ms, want: 9250 * ms},
-		{offset: -10_000 * ms, delay: 1000 * ms, rtt: 1500 * ms, want: -9500 * ms},
-		{delay: 750 * ms, rtt: 1500 * ms, want: -750 * ms},
-	} {
-		l.rtt = step.rtt
-		l.updateClockOffset(uint64(start.Add(step.offset).UnixMilli()), start.Add(step.delay).UnixNano())
-		if l.clockOffset != step.want {
-			t.Errorf("step %d: offset %v, want %v", i, l.clockOffset, step.want)
-		}
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 // blockedDeleteTTL is how long a blocked mass deletion is remembered. During that time,
@@ -41,7 +43,7 @@ type deleteBreaker struct {
 func (f *deleteBreaker) blockedCells(nowNs int64) (n int) {
 	for _, v := range f.blocked {
 		if nowNs-v.at < int64(blockedDeleteTTL) {
-			n = max(n, size(v.dots))
+			n = max(n, dotset.Size(v.dots))
 		}
 	}
 	return n
@@ -55,7 +57,7 @@ func (r *Replicator) OpenFuse(now time.Time, d time.Duration) {
 	r.breaker.overrideUntil = r.nowNs + int64(d)
 	for _, v := range r.breaker.blocked {
 		if l := r.links[v.peer]; l != nil {
-			r.requestRound(l, needOperator, 0)
+			r.requestRound(l, rounds.Operator, 0)
 		}
 	}
 	r.startRounds()
@@ -76,12 +78,12 @@ func (r *Replicator) OpenFuse(now time.Time, d time.Duration) {
 func (r *Replicator) allowDeletes(peer PeerID, theirs *crdt.Clock, dots crdt.Dots) bool {
 	lim := &r.cfg.Limits
 	limit := max(lim.FuseDrops, r.replica.Cells().Len()*lim.FusePercent/100)
-	count := size(dots)
+	count := dotset.Size(dots)
 	// Allow one deletion for each write that the peer has seen and this replica has
 	// not, because each such write could be a delete. Do not count the writes that
 	// created the cells being deleted. Those look unseen if an unfinished round
 	// delivered the cells, but they are known not to be deletes.
-	if count <= limit || count <= size(minus(r.unseenDots(theirs), dots)) {
+	if count <= limit || count <= dotset.Size(dotset.Minus(r.unseenDots(theirs), dots)) {
 		return true
 	}
 	r.breaker.blocked = slices.DeleteFunc(r.breaker.blocked, func(v blockedDelete) bool { return r.nowNs-v.at >= int64(blockedDeleteTTL) })
@@ -95,10 +97,10 @@ func (r *Replicator) allowDeletes(peer PeerID, theirs *crdt.Clock, dots crdt.Dot
 	rest := dots
 	for _, v := range r.breaker.blocked {
 		if v.peer != peer || alone {
-			rest = minus(rest, v.dots)
+			rest = dotset.Minus(rest, v.dots)
 		}
 	}
-	if r.nowNs < r.breaker.overrideUntil || size(rest) <= limit {
+	if r.nowNs < r.breaker.overrideUntil || dotset.Size(rest) <= limit {
 		r.stats.FuseReleased++
 		r.breaker.blocked = nil
 		return true
@@ -120,7 +122,7 @@ func (r *Replicator) allowDeletes(peer PeerID, theirs *crdt.Clock, dots crdt.Dot
 // time.
 func (r *Replicator) noOtherWitness(peer PeerID, since int64) bool {
 	for _, l := range r.sortedLinks {
-		if l.peer != peer && !l.inSync && l.concludedAt <= since {
+		if l.peer != peer && !l.summaries.InSync() && l.rounds.ConcludedAt() <= since {
 			return false
 		}
 	}

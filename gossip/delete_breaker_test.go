@@ -82,10 +82,10 @@ func TestDeleteBreaker(t *testing.T) {
 				r.OpenFuse(now, time.Minute)
 			}
 			for _, p := range tc.same {
-				r.links[p].inSync = true
+				r.links[p].summaries.Receive(now.UnixNano(), r.root(), r.root(), 0)
 			}
 			if tc.after > 0 {
-				r.links["c"].concludedAt = now.Add(tc.after).UnixNano()
+				r.links["c"].rounds.Conclude(now.Add(tc.after).UnixNano())
 			}
 			theirs := crdt.NewClock()
 			if tc.newDots > 0 {

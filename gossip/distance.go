@@ -25,7 +25,9 @@ const (
 )
 
 // lacksBulk reports whether a round on l would be a bulk copy.
-func (r *Replicator) lacksBulk(l *link) bool { return l.peerCells-r.replica.Cells().Len() >= bulkCells }
+func (r *Replicator) lacksBulk(l *link) bool {
+	return l.summaries.PeerCells()-r.replica.Cells().Len() >= bulkCells
+}
 
 // defersDistantRound reports whether the peer of l is distant, and a round with it should
 // wait because another peer may provide the same cells. That is either a closer peer that

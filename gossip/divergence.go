@@ -95,7 +95,7 @@ func (r *Replicator) summaryDiffers(l *link, theirs reconcile.Root) {
 		}
 	}
 	switch {
-	case !r.everSynced || l.peerEmpty || r.roundProgressing(l):
+	case !r.everSynced || l.summaries.PeerEmpty() || r.roundProgressing(l):
 	case r.nowNs-d.changedAt >= stuckAfter:
 		r.raiseAlarm(l, ReasonStill)
 	case r.nowNs-max(d.since, d.settledAt) >= unsettledAfter:

@@ -111,7 +111,7 @@ func TestDivergenceWithoutRoundsIsSeen(t *testing.T) {
 		a.Tick(now)
 		b.Tick(now)
 		mustPut(t, b, now, fmt.Sprint("more", i))
-		b.links["a"].queue.reset() // lose the op
+		b.links["a"].ops.Drop() // lose the op
 		for {
 			if _, ok := a.NextFrame(now, "b", nil, 64<<10); !ok { // lose everything that a sends
 				break
@@ -199,9 +199,9 @@ func TestLagIsNoDivergence(t *testing.T) {
 // matches. Otherwise the next brief mismatch would look like a lasting divergence.
 func TestStaleMismatchEnds(t *testing.T) {
 	a, b, now := syncedPair(t, 100)
-	a.handleSummary(a.links["b"], summary{root: reconcile.Root{}, wallMs: uint64(now.UnixMilli())})
+	a.handleSummary(a.links["b"], summaryMessage{root: reconcile.Root{}, wallMs: uint64(now.UnixMilli())})
 	run(t, now, 40*time.Second, a, b)
-	if l := a.links["b"]; l.differs() || l.divergence.since != 0 {
+	if l := a.links["b"]; l.summaries.Differs() || l.divergence.since != 0 {
 		t.Errorf("a still believes that it differs from b: %+v", l.divergence)
 	}
 }

@@ -5,40 +5,16 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 func malformed(what string) error { return fmt.Errorf("%w: corrupt data: %s", crdt.ErrCodec, what) }
 
 // ready reports whether NextFrame has anything to send on l.
 func (r *Replicator) ready(l *link) bool {
-	return !l.broken && (l.hasControl() || l.needsCatchUp() || !l.choked && (l.hasOps() && !r.opsHeld() || r.roundReady(l)))
-}
-
-// A lane is a class of traffic on a link: small ops, large ops or anti-entropy
-// messages. The lanes take turns so that none starves.
-type lane uint8
-
-const (
-	laneNone lane = iota
-	laneSmall
-	laneLarge
-	laneRound
-)
-
-// nextLane returns the lane that goes first in the next frame. Small ops lead every
-// other frame, so they never wait behind more than one large op or one frame of other
-// traffic. Large ops and anti-entropy messages alternate in the remaining frames.
-func (l *link) nextLane(roundReady bool) lane {
-	small, large := l.hasSmallOps(), l.large.len() > 0
-	switch {
-	case small && (l.lastLane != laneSmall || !large && !roundReady):
-		return laneSmall
-	case large && (l.lastBulkLane != laneLarge || !roundReady):
-		return laneLarge
-	case roundReady:
-		return laneRound
-	}
-	return laneNone
+	return !l.broken && (l.hasControl() || l.needsCatchUp() || !l.choked && (l.ops.Pending() && !r.opsHeld() || r.roundReady(l)))
 }
 
 // NextFrame appends the next frame payload for peer to buf. The payload holds control
@@ -56,16 +32,16 @@ func (r *Replicator) NextFrame(now time.Time, peer PeerID, buf []byte, limit int
 	// The send queue overflowed earlier and the link is writable again. Start an
 	// anti-entropy round to transfer the dropped ops.
 	if l.needsCatchUp() {
-		r.requestRound(l, needBehind, 0)
+		r.requestRound(l, rounds.Behind, 0)
 		r.startRounds()
 	}
-	if l.hasPruned && l.queuedOps() > 0 {
+	if l.hasPruned && l.ops.Len() > 0 {
 		r.unqueuePruned(l)
 	}
 	r.enc.Reset(buf)
 	full := len(buf) + limit
-	if r.ready(l) && len(l.have) > 0 && r.nowNs-l.haveAt >= r.announceEvery(l) { // the announcements ride on this frame
-		l.haveDue = true
+	if since, waits := l.have.Waiting(); waits && r.nowNs-since >= r.announceEvery(l) && r.ready(l) { // the announcements ride on this frame
+		l.have.Flush()
 	}
 	r.appendControl(l)
 	if !l.choked && !r.opsHeld() {
@@ -89,55 +65,44 @@ func (r *Replicator) NextFrame(now time.Time, peer PeerID, buf []byte, limit int
 }
 
 func (r *Replicator) appendControl(l *link) {
-	if l.helloDue {
-		l.helloDue = false
+	if l.control.Take(outbox.Hello) {
 		appendUints(r.enc, kindHello, l.mine, l.theirs, uint64(r.replica.Inc()), uint64(r.replica.Clock().Horizon()), featurePositionRequests)
 	}
-	if l.chokeDue {
-		l.chokeDue = false
+	if l.control.Take(outbox.Choke) {
 		if r.choked {
 			r.stats.ChokesSent++
 		}
 		appendChoke(r.enc, r.choked)
 	}
-	if l.behindDue {
-		l.behindDue = false
+	if l.control.Take(outbox.Behind) {
 		r.stats.BehindSent++
 		appendUints(r.enc, uint64(kindBehind))
 	}
-	if len(l.prune) > 0 { // send PRUNE first, because a GRAFT in the same frame may undo it
-		r.stats.PrunesSent += int64(len(l.prune))
-		appendPrune(r.enc, l.prune)
-		l.prune, l.pruneDue = l.prune[:0], false
+	if writers := l.control.TakePrunes(); len(writers) > 0 { // send PRUNE first, because a GRAFT in the same frame may undo it
+		r.stats.PrunesSent += int64(len(writers))
+		appendPrune(r.enc, writers)
 	}
-	if l.abortDue {
-		l.abortDue = false
-		appendUints(r.enc, kindAbort, l.token(), l.abortID)
+	if round, ok := l.control.TakeAbort(); ok {
+		appendUints(r.enc, kindAbort, l.token(), round)
 	}
-	if l.busyDue {
-		l.busyDue = false
+	if round, ms, ok := l.control.TakeBusy(); ok {
 		r.stats.BusySent++
-		appendUints(r.enc, kindBusy, l.busyID, l.busyMs)
+		appendUints(r.enc, kindBusy, round, ms)
 	}
-	if l.summaryDue {
+	if l.summaries.Pending() {
 		r.sendSummary(l)
 	}
-	if l.haveDue {
-		dots := dotsOf(l.have)
-		l.have, l.haveDue = l.have[:0], false
-		r.stats.IHavesSent += int64(size(dots))
-		appendIHave(r.enc, dots, false)
+	batch, large := l.have.Take()
+	r.stats.IHavesSent += int64(dotset.Size(batch) + dotset.Size(large))
+	if len(batch) > 0 {
+		appendIHave(r.enc, batch, false)
 	}
-	if len(l.haveLarge) > 0 {
-		dots := dotsOf(l.haveLarge)
-		l.haveLarge = l.haveLarge[:0]
-		r.stats.IHavesSent += int64(size(dots))
-		appendIHave(r.enc, dots, true)
+	if len(large) > 0 {
+		appendIHave(r.enc, large, true)
 	}
-	if len(l.graft) > 0 {
+	if dots := l.control.TakeGrafts(); len(dots) > 0 {
 		r.stats.GraftsSent++
-		appendDots(r.enc, kindGraft, l.graft)
-		l.graft = nil
+		appendDots(r.enc, kindGraft, dots)
 	}
 	for _, b := range l.beacons {
 		r.stats.BeaconsSent++
@@ -151,61 +116,28 @@ func (r *Replicator) appendControl(l *link) {
 // from is the encoder offset at which the frame starts, and the argument full is the
 // offset at which the frame reaches its size limit.
 func (r *Replicator) appendLanes(l *link, from, full int) {
-	if len(l.wanted) > 0 && len(l.replies) == 0 {
-		r.serveGrafts(l)
+	if dots := l.ops.TakeRequests(); len(dots) > 0 {
+		r.serveGrafts(l, dots)
 	}
-	first := l.nextLane(r.roundReady(l))
-	switch l.lastLane = first; first {
-	case laneLarge:
-		l.lastBulkLane = first
-		r.appendLarge(l, from, full)
-	case laneRound:
-		l.lastBulkLane = first
-		r.appendRoundMessages(l, from, full)
-	}
-	r.appendSmall(l, from, full)
-	if first != laneLarge && !l.hasSmallOps() {
-		r.appendLarge(l, from, full)
-	}
-	if !l.hasOps() {
-		r.appendRoundMessages(l, from, full)
-	}
-}
-
-// fits reports whether op fits in the current frame. Any op fits in an empty frame.
-func (r *Replicator) fits(op *crdt.Op, from, full int) bool {
-	return r.enc.Len() == from || r.enc.Len()+opBytes(op) <= full
-}
-
-// appendSmall appends small ops until the frame is full, alternating between ops that
-// the peer requested and ops from the send queue.
-func (r *Replicator) appendSmall(l *link, from, full int) {
-	for moved := true; moved; {
-		moved = false
-		if len(l.replies) > 0 && r.fits(l.replies[0], from, full) {
-			appendOp(r.enc, l.replies[0])
-			r.stats.OpsSent++
-			l.replies[0] = nil
-			if l.replies = l.replies[1:]; len(l.replies) == 0 {
-				l.replies = nil
-			}
-			moved = true
+	send := func(op *crdt.Op) bool {
+		if r.enc.Len() != from && r.enc.Len()+outbox.OpBytes(op) > full { // any op fits in an empty frame
+			return false
 		}
-		if op := l.queue.peek(); op != nil && r.fits(op, from, full) {
-			appendOp(r.enc, op)
-			r.stats.OpsSent++
-			l.queue.pop()
-			moved = true
-		}
-	}
-}
-
-// appendLarge appends the next large op if it fits in the frame.
-func (r *Replicator) appendLarge(l *link, from, full int) {
-	if op := l.large.peek(); op != nil && r.fits(op, from, full) {
 		appendOp(r.enc, op)
 		r.stats.OpsSent++
+		return true
+	}
+	first := l.ops.TakeTurn(r.roundReady(l))
+	if first == outbox.LaneLarge && l.ops.SendLarge(send) {
 		r.stats.LargeSent++
-		l.large.pop()
+	} else if first == outbox.LaneRound {
+		r.appendRoundMessages(l, from, full)
+	}
+	l.ops.SendSmall(send)
+	if first != outbox.LaneLarge && !l.ops.HasSmall() && l.ops.SendLarge(send) {
+		r.stats.LargeSent++
+	}
+	if !l.ops.Pending() {
+		r.appendRoundMessages(l, from, full)
 	}
 }

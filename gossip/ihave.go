@@ -2,10 +2,14 @@ package gossip
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 const (
@@ -60,17 +64,15 @@ type want struct {
 // without batching, because it is pushed to few peers and the others depend on the
 // announcement.
 func (r *Replicator) announceOp(l *link, op *crdt.Op, large bool) {
-	own := crdt.Span{Inc: op.Dot.Inc, Lo: op.Dot.Seq, Hi: op.Dot.Seq}
-	if large && len(l.haveLarge)+len(op.Covers) < r.cfg.Limits.AnnounceSpans {
-		l.haveLarge = append(append(l.haveLarge, own), op.Covers...)
+	if large && l.have.AddLarge(op, r.cfg.Limits.AnnounceSpans) {
 		return
 	}
-	r.announce(l, own)
+	r.announce(l, crdt.Span{Inc: op.Dot.Inc, Lo: op.Dot.Seq, Hi: op.Dot.Seq})
 	for _, sp := range op.Covers {
 		r.announce(l, sp)
 	}
-	if len(l.have) >= r.cfg.Limits.IHaveSpans || r.nowNs >= r.announceDue(l) || l.role == RoleReserve && r.mayLeaveZone(op) {
-		l.haveDue = true
+	if l.have.Spans() >= r.cfg.Limits.IHaveSpans || r.nowNs >= r.announceDue(l) || l.role == RoleReserve && r.mayLeaveZone(op) {
+		l.have.Flush()
 	}
 }
 
@@ -98,15 +100,20 @@ func (r *Replicator) announceEvery(l *link) int64 {
 	return every
 }
 
-// announceDue returns when the pending announcements of l get a frame of their own.
+// announceDue returns when the pending announcements of l get a frame of their own, or
+// math.MaxInt64 if none are waiting.
 func (r *Replicator) announceDue(l *link) int64 {
-	return r.onSharedTick(l, l.haveAt+r.announceEvery(l))
+	since, waits := l.have.Waiting()
+	if !waits {
+		return math.MaxInt64
+	}
+	return r.onSharedTick(l, since+r.announceEvery(l))
 }
 
 func (r *Replicator) announce(l *link, sp crdt.Span) {
-	if l.announce(r.nowNs, sp, r.cfg.Limits.AnnounceSpans) {
+	if !l.have.Add(r.nowNs, sp, r.cfg.Limits.AnnounceSpans) {
 		r.stats.DropIHave++
-		r.shortenCooldown(l)
+		l.rounds.Hasten(r.nowNs)
 	}
 }
 
@@ -117,8 +124,8 @@ func (r *Replicator) announce(l *link, sp crdt.Span) {
 // If a missing op carries this replica's own writer ID, another process may be using
 // that ID. That conflict is not checked here, but when the op itself arrives.
 func (r *Replicator) handleIHave(l *link, dots crdt.Dots, large bool) {
-	r.stats.IHavesReceived += min(int64(size(dots)), 1<<32)
-	l.unannounce(dots)
+	r.stats.IHavesReceived += min(int64(dotset.Size(dots)), 1<<32)
+	l.have.Remove(dots)
 	if missing := r.notReceived(dots); len(missing) > 0 {
 		r.expect(l, missing, large)
 	}
@@ -167,8 +174,8 @@ func (r *Replicator) expediteWants() {
 // to fetch them instead.
 func (r *Replicator) dropWant(l *link, missing crdt.Dots) {
 	r.stats.DropWant += int64(len(missing))
-	r.shortenCooldown(l)
-	r.requestRound(l, needGraft, 0)
+	l.rounds.Hasten(r.nowNs)
+	r.requestRound(l, rounds.Graft, 0)
 }
 
 // wantSpans returns the total number of spans in r.wants.
@@ -223,14 +230,14 @@ func (r *Replicator) graftDue() {
 			r.addWant(want{link: w.link, dots: inFlight, due: r.nowNs + delay, since: w.since})
 		}
 		waiting := r.minusRequested(missing)
-		if len(waiting)+len(w.link.graft) > r.cfg.Limits.AnnounceSpans {
+		if len(waiting)+w.link.control.Grafts() > r.cfg.Limits.AnnounceSpans {
 			r.dropWant(w.link, waiting) // more spans than the peer accepts in GRAFT requests
 			continue
 		}
 		if len(waiting) > 0 {
 			r.graft(w.link, waiting)
 			r.addWant(want{link: w.link, dots: waiting, due: r.nowNs + 10*delay, requested: true})
-			missing = minus(missing, waiting)
+			missing = dotset.Minus(missing, waiting)
 		}
 		if len(missing) > 0 {
 			r.addWant(want{link: w.link, dots: missing, due: r.nowNs + 10*delay + 1, since: w.since})
@@ -249,7 +256,7 @@ func (r *Replicator) graftDue() {
 // awaited again.
 func (r *Replicator) splitInFlight(l *link, dots crdt.Dots, since, delay int64) (inFlight, rest crdt.Dots) {
 	silent := false
-	inFlight, rest = split(dots, func(inc crdt.Inc) bool {
+	inFlight, rest = dotset.Split(dots, func(inc crdt.Inc) bool {
 		if r.fedLocally(inc) {
 			return r.nowNs-since < originTimeout
 		}
@@ -286,7 +293,7 @@ func (r *Replicator) splitInFlight(l *link, dots crdt.Dots, since, delay int64) 
 func (r *Replicator) minusRequested(dots crdt.Dots) crdt.Dots {
 	for _, w := range r.wants {
 		if w.requested && len(dots) > 0 {
-			dots = minus(dots, w.dots)
+			dots = dotset.Minus(dots, w.dots)
 		}
 	}
 	return dots
@@ -298,41 +305,27 @@ func (r *Replicator) minusRequested(dots crdt.Dots) crdt.Dots {
 func (r *Replicator) handleGraft(l *link, dots crdt.Dots) {
 	r.stats.GraftsReceived++
 	r.markGrafted(l, dots)
-	if len(l.wanted)+len(dots) > r.cfg.Limits.AnnounceSpans {
+	if l.ops.RequestedSpans()+len(dots) > r.cfg.Limits.AnnounceSpans {
 		r.stats.DropGraft += int64(len(dots))
-		r.requestRound(l, needGraft, 0)
+		r.requestRound(l, rounds.Graft, 0)
 		return
 	}
-	l.wanted = l.wanted.Union(dots)
-	var more []crdt.Span // ops from the same writers that were going to be announced; send them too
-	for _, sp := range l.have {
-		if slices.ContainsFunc(dots, func(d crdt.Span) bool { return d.Inc == sp.Inc }) {
-			more = append(more, sp)
-		}
-	}
-	if len(more) > 0 {
-		also := dotsOf(more)
-		l.wanted = l.wanted.Union(also)
-		l.unannounce(also)
-	}
+	l.ops.Request(dots)
+	l.ops.Request(l.have.ExtractWriters(dots)) // the peer would request them next
 }
 
 // serveGrafts looks up the ops that the peer requested and queues them for sending. If
 // some are no longer among the recent ops, it requests an anti-entropy round.
-func (r *Replicator) serveGrafts(l *link) {
-	replies, missing := r.ring.find(l.wanted, l.replies)
-	r.stats.OpsGrafted += int64(len(replies) - len(l.replies))
-	l.wanted = nil
-	l.replies = slices.DeleteFunc(replies, func(op *crdt.Op) bool {
-		bytes := opBytes(op)
-		if bytes <= r.cfg.Limits.LargeBytes {
-			return false
-		}
-		if !slices.Contains(l.large.ops, op) {
+func (r *Replicator) serveGrafts(l *link, dots crdt.Dots) {
+	found, missing := r.ring.find(dots, nil)
+	r.stats.OpsGrafted += int64(len(found))
+	for _, op := range found {
+		if bytes := outbox.OpBytes(op); bytes <= r.cfg.Limits.LargeBytes {
+			l.ops.Reply(op)
+		} else if !l.ops.HasLarge(op) {
 			r.enqueue(l, op, bytes)
 		}
-		return true
-	})
+	}
 	if len(missing) > 0 {
 		r.requestRepair(l)
 	}

@@ -1,6 +1,10 @@
 package gossip
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+)
 
 // A new replica is "joining" until it has received the data of the existing replicas.
 //
@@ -30,7 +34,7 @@ const (
 	standingVerified
 )
 
-func standingOf(s summary) standing {
+func standingOf(s summaryMessage) standing {
 	switch {
 	case s.joining:
 		return standingJoining
@@ -117,7 +121,7 @@ func (r *Replicator) setFlag(flag *bool, on bool) {
 // sendSummaries schedules a summary on every link.
 func (r *Replicator) sendSummaries() {
 	for _, l := range r.sortedLinks {
-		l.summaryDue = true
+		l.summaries.Send()
 		r.wake(l)
 	}
 }
@@ -132,7 +136,7 @@ func (r *Replicator) JoinProgress() JoinProgress {
 	for _, l := range r.sortedLinks {
 		p.Peers = append(p.Peers, l.peer)
 		p.HasSource = p.HasSource || l.standing > standingJoining
-		equal := l.unequal == 0 && l.round == nil
+		equal := l.summaries.Unequal() == 0 && l.round == nil
 		p.Stalled = p.Stalled && l.standing == standingJoining && equal
 		p.Exhausted = p.Exhausted && l.merged && l.standing < standingCurrent
 		p.Pooled = p.Pooled && l.merged && l.standing < standingVerified
@@ -154,7 +158,7 @@ func (r *Replicator) noteMerged(l *link, peer standing) {
 // seconds of writes. Some of those writes may predate the link. They were never sent on
 // it, and only an anti-entropy round will deliver them.
 func (r *Replicator) lacksOnlyInFlight(l *link) bool {
-	return l.inSync || l.concludedAt != 0 || r.nowNs-l.since >= bucketTTL
+	return l.summaries.InSync() || l.rounds.ConcludedAt() != 0 || r.nowNs-l.since >= bucketTTL
 }
 
 // UnappliedDeletes returns the number of cells that a linked peer has deleted but this
@@ -163,7 +167,7 @@ func (r *Replicator) lacksOnlyInFlight(l *link) bool {
 func (r *Replicator) UnappliedDeletes() (cells int) {
 	for _, v := range r.breaker.blocked {
 		if slices.ContainsFunc(r.sortedLinks, func(l *link) bool { return l.peer == v.peer && l.deletesHeld }) {
-			cells = max(cells, size(v.dots))
+			cells = max(cells, dotset.Size(v.dots))
 		}
 	}
 	return cells

@@ -13,7 +13,7 @@ func TestMatchingCutDoesNotCompleteNewLink(t *testing.T) {
 	mustPut(t, peer, start, "young")
 	r.SetJoining(true)
 	r.LinkUp(start, "a", RoleDirect)
-	s := summary{root: peer.root(), cut: peer.lastCut(), wallMs: uint64(start.UnixMilli())}
+	s := summaryMessage{root: peer.root(), cut: peer.lastCut(), wallMs: uint64(start.UnixMilli())}
 	r.handleSummary(r.links["a"], s)
 	r.beginCall(start.Add(time.Second))
 	r.handleSummary(r.links["a"], s)
@@ -35,7 +35,7 @@ func TestStalePeerDoesNotMakeCurrent(t *testing.T) {
 	r := newReplicator("b", 2, Limits{})
 	r.SetStale(true)
 	r.LinkUp(start, "a", RoleDirect)
-	s := summary{root: r.root(), wallMs: uint64(start.UnixMilli()), stale: true}
+	s := summaryMessage{root: r.root(), wallMs: uint64(start.UnixMilli()), stale: true}
 	r.handleSummary(r.links["a"], s)
 	if p := r.JoinProgress(); p.Current || !p.Exhausted || !p.CaughtUp {
 		t.Errorf("after a match with a stale peer: %+v, want Exhausted and CaughtUp, but not Current", p)

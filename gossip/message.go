@@ -64,9 +64,9 @@ const (
 	roundOverhead    = 48 // bytes in an anti-entropy message besides its payload
 )
 
-// A summary is a digest of a whole replica. Peers exchange summaries to detect that
+// A summaryMessage is a digest of a whole replica. Peers exchange summaries to detect that
 // they differ.
-type summary struct {
+type summaryMessage struct {
 	root reconcile.Root
 	// ask is a request to the receiver. Only one side of a link, the initiator, starts
 	// anti-entropy rounds. If the receiver is the initiator, ask requests a round.
@@ -137,7 +137,7 @@ func appendChoke(e *crdt.Encoder, on bool) {
 	e.Bool(on)
 }
 
-func appendSummary(e *crdt.Encoder, s summary) {
+func appendSummary(e *crdt.Encoder, s summaryMessage) {
 	fields := 7
 	if s.cut != nil {
 		fields += cutFields
@@ -226,7 +226,7 @@ func decodeUints(d *crdt.Decoder, into ...*uint64) error {
 
 // decodeSummary decodes a summary. The counter *more holds the number of optional
 // elements left in the message, and decodeSummary subtracts the number that it reads.
-func decodeSummary(d *crdt.Decoder, more *int) (s summary, err error) {
+func decodeSummary(d *crdt.Decoder, more *int) (s summaryMessage, err error) {
 	if err = decodeRoot(d, &s.root); err != nil {
 		return s, err
 	}

@@ -340,8 +340,8 @@ func TestMirrorFeederWithAGap(t *testing.T) {
 		a.Tick(now)
 		b.Tick(now)
 		if i == 100 { // b pruned the link long ago
-			if q := a.links["b"].queue; q.len() > 0 {
-				t.Fatalf("%d ops are pushed to a feeder", q.len())
+			if n := a.links["b"].ops.Len(); n > 0 {
+				t.Fatalf("%d ops are pushed to a feeder", n)
 			}
 		}
 		pump(t, now, a, b)

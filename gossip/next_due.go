@@ -3,6 +3,9 @@ package gossip
 import (
 	"math"
 	"time"
+
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
+	"github.com/meshkv/meshkv/gossip/reconcile"
 )
 
 // NextDue returns the earliest time at which Tick may have work, assuming that no other
@@ -32,7 +35,7 @@ func (r *Replicator) NextDue() (at time.Time, ok bool) {
 	if len(r.sortedLinks) > 0 {
 		root := r.root()
 		for _, l := range r.sortedLinks {
-			due = min(due, r.linkDue(l, l.differs() || root != l.sentRoot))
+			due = min(due, r.linkDue(l, root))
 			switch {
 			case !l.awake && r.ready(l):
 				due = r.nowNs
@@ -47,25 +50,16 @@ func (r *Replicator) NextDue() (at time.Time, ok bool) {
 	return time.Unix(0, due-r.nowNs+r.wallNs), true
 }
 
-// linkDue returns the next time at which Tick has work for l. The argument changed is
-// true if the peer may not know this replica's current root.
-func (r *Replicator) linkDue(l *link, changed bool) int64 {
-	nowNs := r.nowNs
-	due := r.positionRequestDue(l)
+// linkDue returns the next time at which Tick has work for l, given the replica's root.
+func (r *Replicator) linkDue(l *link, root reconcile.Root) int64 {
+	due := min(r.positionRequestDue(l), r.announceDue(l))
 	if l.round != nil { // any tick may resume, conclude or time out the round
-		due = nowNs
-	} else if l.need != needNone && l.gotHello && !l.broken {
-		due = min(due, max(l.needAt, nowNs))
+		due = min(due, r.nowNs)
+	} else if need, at := l.rounds.Need(); need != rounds.None && l.gotHello && !l.broken {
+		due = min(due, max(at, r.nowNs))
 	}
-	if len(l.have) > 0 && !l.haveDue {
-		due = min(due, r.announceDue(l))
-	}
-	if !l.summaryDue {
-		at := r.nextSummary(l)
-		if !changed {
-			at = max(at, l.idleAt)
-		}
-		due = min(due, at)
+	if !l.summaries.Pending() {
+		due = min(due, max(r.nextSummary(l), l.summaries.WantedAt(root)))
 	}
 	return due
 }

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/dotset"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
 	"github.com/meshkv/meshkv/internal/base/container/fifo"
 )
 
@@ -35,7 +37,7 @@ func (g *ring) at(i int) *ringEntry { return g.ops.At(i) }
 
 // push appends op and evicts the oldest ops until the ring is within its limits.
 func (g *ring) push(nowNs int64, op *crdt.Op) {
-	bytes, cells := opBytes(op), 1+len(op.More)
+	bytes, cells := outbox.OpBytes(op), 1+len(op.More)
 	for g.cells+cells > g.maxOps && g.ops.Len() > 0 {
 		g.drop()
 	}
@@ -69,34 +71,18 @@ func (g *ring) find(wanted crdt.Dots, ops []*crdt.Op) (found []*crdt.Op, missing
 	var served []crdt.Span
 	for i := range g.ops.Len() {
 		s := g.at(i)
-		if !wanted.Contains(s.dot) && !(s.covers && overlap(wanted, s.op.Covers)) {
+		if !wanted.Contains(s.dot) && !(s.covers && dotset.Overlap(wanted, s.op.Covers)) {
 			continue
 		}
 		ops = append(ops, s.op)
 		served = append(served, crdt.Span{Inc: s.dot.Inc, Lo: s.dot.Seq, Hi: s.dot.Seq})
 		served = append(served, s.op.Covers...)
 	}
-	return ops, minus(wanted, dotsOf(served))
+	return ops, dotset.Minus(wanted, dotset.Of(served))
 }
 
 // reset empties the ring.
 func (g *ring) reset() {
 	g.ops.Reset()
 	g.cells, g.bytes = 0, 0
-}
-
-// overlap reports whether a and b have a dot in common.
-func overlap(a, b crdt.Dots) bool {
-	for i, j := 0, 0; i < len(a) && j < len(b); {
-		x, y := a[i], b[j]
-		switch {
-		case x.Inc < y.Inc || x.Inc == y.Inc && x.Hi < y.Lo:
-			i++
-		case y.Inc < x.Inc || y.Hi < x.Lo:
-			j++
-		default:
-			return true
-		}
-	}
-	return false
 }

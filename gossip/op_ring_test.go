@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
 	"github.com/meshkv/meshkv/internal/testutil/cputime"
 )
 
@@ -30,7 +31,7 @@ func TestRingEqualsSlice(t *testing.T) {
 		var model []held
 		bytes := func() (n int) {
 			for _, h := range model {
-				n += opBytes(h.op)
+				n += outbox.OpBytes(h.op)
 			}
 			return n
 		}
@@ -117,4 +118,62 @@ func BenchmarkRing(b *testing.B) {
 	}
 	slices.Sort(times)
 	b.ReportMetric(float64(times[len(times)/2])/1000, "worst-us")
+}
+
+// A writer generates ops on its own replica.
+type writer struct{ *crdt.Replica }
+
+func newWriter(inc crdt.Inc) writer {
+	return writer{crdt.NewReplica(crdt.State{Inc: inc, Cells: crdt.NewMapCells(), Clock: crdt.NewClock()})}
+}
+
+func (w writer) put(t interface{ Fatal(...any) }, key, path string) *crdt.Op {
+	ops, err := w.Put(crdt.Write{Key: key, Path: path, Kind: crdt.KindMap, HLC: crdt.HLCAt(int64(w.Seq()))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ops[0]
+}
+
+func TestRing(t *testing.T) {
+	g := ring{maxOps: 300, maxBytes: 1 << 20, maxAge: 100}
+	w := newWriter(1)
+	var ops []*crdt.Op
+	for i := range 1000 {
+		op := w.put(t, fmt.Sprintf("k%d", i), "")
+		if i%10 == 9 { // this op covers the previous one, as if they had been coalesced
+			op.Covers = crdt.DotsOf(crdt.Dot{Inc: 1, Seq: op.Dot.Seq - 1})
+		} else if i%10 == 8 {
+			continue
+		}
+		ops = append(ops, op)
+		g.push(int64(i), op)
+	}
+	if g.ops.Len() != 300 {
+		t.Fatalf("%d ops held", g.ops.Len())
+	}
+	found, missing := g.find(crdt.Dots{{Inc: 1, Lo: 989, Hi: 990}, {Inc: 1, Lo: 998, Hi: 1005}, {Inc: 2, Lo: 1, Hi: 1 << 62}}, nil)
+	var got []uint64
+	for _, op := range found {
+		got = append(got, op.Dot.Seq)
+	}
+	if want := []uint64{990, 998, 1000}; !slices.Equal(got, want) {
+		t.Fatalf("found %v, want %v", got, want)
+	}
+	if want := (crdt.Dots{{Inc: 1, Lo: 1001, Hi: 1005}, {Inc: 2, Lo: 1, Hi: 1 << 62}}); !slices.Equal(missing, want) {
+		t.Fatalf("missing %v, want %v", missing, want)
+	}
+	g.expire(1050)
+	if g.at(0).at != 950 {
+		t.Fatalf("the oldest op has time %d, want 950", g.at(0).at)
+	}
+	g.maxBytes = g.bytes / 2
+	g.push(1050, ops[0])
+	if g.bytes > g.maxBytes || g.ops.Len() == 0 {
+		t.Fatalf("%d bytes, at most %d", g.bytes, g.maxBytes)
+	}
+	g.expire(1 << 40)
+	if g.ops.Len() != 0 || g.bytes != 0 {
+		t.Fatalf("%d ops, %d bytes after all expired", g.ops.Len(), g.bytes)
+	}
 }

@@ -36,7 +36,7 @@ func TestPruneFlood(t *testing.T) {
 	if got := after.TotalAlloc - before.TotalAlloc; got > 20*8*waiting {
 		t.Errorf("a frame of %d PRUNEs allocated %d bytes, as much as %d queue scans", prunes, got, got/(8*waiting))
 	}
-	if _, ok := a.NextFrame(start, "b", nil, 64<<10); !ok || a.stats.OpsUnqueued != waiting || a.links["b"].queuedOps() > 0 {
+	if _, ok := a.NextFrame(start, "b", nil, 64<<10); !ok || a.stats.OpsUnqueued != waiting || a.links["b"].ops.Len() > 0 {
 		t.Errorf("%d ops announced instead of pushed, want %d", a.stats.OpsUnqueued, waiting)
 	}
 }
@@ -89,7 +89,7 @@ func TestPrunedPeerCanBecomeParent(t *testing.T) {
 	e.Reset(nil)
 	appendDots(e, kindIHave, crdt.Dots{{Inc: 9, Lo: 60, Hi: 60}})
 	mustStep(t, a, now, "d", e.Bytes())
-	if len(a.links["d"].graft) > 0 {
+	if a.links["d"].control.Grafts() > 0 {
 		t.Error("a GRAFT was sent to d at once, although c would push the op")
 	}
 }
@@ -104,8 +104,8 @@ func TestPruneIsRepeatedPerLink(t *testing.T) {
 	told := func(peer PeerID) int {
 		t.Helper()
 		mustStep(t, a, now, peer, opOf(9, 1))
-		n := len(a.links[peer].prune)
-		a.links[peer].prune = nil
+		n := a.links[peer].control.Prunes()
+		a.links[peer].control.TakePrunes()
 		return n
 	}
 	told("b")
@@ -165,8 +165,8 @@ func TestFirstOpCostsOneFramePerLink(t *testing.T) {
 	}
 	mustStep(t, a, start, "b", opOf(9, 2))
 	a.NextFrame(start, "d", nil, 64<<10)
-	if st := a.Stats(); st.PrunesSent != 1 || a.links["c"].queuedOps() > 0 {
-		t.Errorf("%d PRUNEs went with the next frame to d, and %d ops wait for c; want 1 and 0", st.PrunesSent, a.links["c"].queuedOps())
+	if st := a.Stats(); st.PrunesSent != 1 || a.links["c"].ops.Len() > 0 {
+		t.Errorf("%d PRUNEs went with the next frame to d, and %d ops wait for c; want 1 and 0", st.PrunesSent, a.links["c"].ops.Len())
 	}
 	if mustStep(t, a, start, "c", opOf(9, 2)); !a.Ready("c") {
 		t.Error("the PRUNE still waits after a second duplicate")

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
 )
 
 // readMessage decodes and handles the next message in r.dec.
@@ -149,7 +150,7 @@ func (r *Replicator) dispatch(l *link, kind uint64, more *int) error {
 // the wrong token in our next message and resends its hello.
 func (r *Replicator) handleHello(l *link, theirs, mine uint64) {
 	if mine != l.mine { // the peer does not have our current token
-		l.helloDue = true
+		l.control.Raise(outbox.Hello)
 	}
 	if l.gotHello && l.theirs == theirs {
 		return
@@ -158,8 +159,11 @@ func (r *Replicator) handleHello(l *link, theirs, mine uint64) {
 		r.abortRound(l)
 		r.tree.resetLink(l)
 		r.expediteWants()
-		l.choked, l.gotSummary, l.unequal, l.skipsPositions = false, false, 0, false
-		l.chokeDue, l.summaryDue = r.choked, true
+		l.choked, l.skipsPositions = false, false
+		l.summaries.Restart()
+		if r.choked {
+			l.control.Raise(outbox.Choke)
+		}
 		r.ackLinkUp(l)
 	}
 	l.gotHello, l.theirs = true, theirs

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/outbox"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 )
 
@@ -171,7 +172,7 @@ func (r *Replicator) Renew(inc crdt.Inc) {
 	r.incAccepted = slices.ContainsFunc(r.sortedLinks, func(l *link) bool { return l.gotHello }) // connected peers accept the new incarnation's ops immediately
 	r.checkOwn()
 	for _, l := range r.sortedLinks {
-		l.helloDue = true
+		l.control.Raise(outbox.Hello)
 	}
 }
 
@@ -307,7 +308,12 @@ func (r *Replicator) LinkUp(now time.Time, peer PeerID, role Role) {
 	role = r.mirror.role(role)
 	l := &link{
 		peer: peer, role: role, initiator: r.cfg.Self < peer, mine: r.cfg.Rand.Uint64(), frameLimit: defaultFrame,
-		helloDue: true, summaryDue: true, since: r.nowNs, chokeDue: r.choked,
+		since: r.nowNs,
+	}
+	l.control.Raise(outbox.Hello)
+	l.summaries.Send()
+	if r.choked {
+		l.control.Raise(outbox.Choke)
 	}
 	r.tree.addLink(l)
 	i, _ := slices.BinarySearchFunc(r.sortedLinks, peer, func(l *link, p PeerID) int { return cmp.Compare(l.peer, p) })
@@ -325,9 +331,8 @@ func (r *Replicator) LinkDown(peer PeerID) {
 		return
 	}
 	r.stats.LinksLost++
-	r.stats.OpsCoalesced += l.queue.coalesced + l.large.coalesced
-	l.queue.reset()
-	l.large.reset()
+	r.stats.OpsCoalesced += l.ops.Coalesced()
+	l.ops.Drop()
 	r.updateQueuedBytes(l)
 	if l.round != nil {
 		r.stats.SessionsLost++
@@ -354,15 +359,15 @@ func (r *Replicator) SetRole(peer PeerID, role Role) {
 	}
 	// The peer was not a topology neighbor until now (RoleQuiet), so a pending
 	// anti-entropy round may have been scheduled with a long delay. Shorten the delay.
-	if l.role == RoleQuiet && l.need != needRetry && l.need != needConfirm && l.need != needStart {
-		l.needAt = min(l.needAt, r.nowNs+int64(r.cfg.Limits.SummaryEvery))
+	if l.role == RoleQuiet {
+		l.rounds.Advance(r.nowNs + int64(r.cfg.Limits.SummaryEvery))
 	}
 	l.role, l.since, l.skipsPositions = role, r.nowNs, false
 	r.tree.resetLink(l) // both sides relearn the broadcast trees on this link
 	r.expediteWants()
 	if role == RoleQuiet {
-		l.haveDue = len(l.have) > 0 // flush the last announcements, so that the peer can request those ops
-		l.behindDue = true          // tell the peer that this side has stopped pushing ops, or it would keep waiting for them
+		l.have.Flush()                 // so that the peer can request the last ops
+		l.control.Raise(outbox.Behind) // tell the peer that this side has stopped pushing ops, or it would keep waiting for them
 		r.wake(l)
 	}
 }
@@ -381,8 +386,8 @@ func (r *Replicator) Tick(now time.Time) {
 	r.ring.expire(r.nowNs)
 	r.graftDue()
 	for _, l := range r.sortedLinks {
-		if len(l.have) > 0 && r.nowNs >= r.announceDue(l) {
-			l.haveDue = true
+		if r.nowNs >= r.announceDue(l) {
+			l.have.Flush()
 		}
 	}
 	r.chargeBudget()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 )
 
 var start = time.Unix(1_800_000_000, 0)
@@ -309,7 +310,7 @@ func TestGraftTriesOnePeerAtATime(t *testing.T) {
 			t.Fatalf("after %s: asked %v, want %v", tc.after, got, tc.want)
 		}
 	}
-	if r.links["a"].need != needGraft {
+	if needOf(r, "a") != rounds.Graft {
 		t.Error("a's failure to answer the GRAFT did not request an anti-entropy round")
 	}
 }

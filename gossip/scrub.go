@@ -96,6 +96,6 @@ func (r *Replicator) rebuild() {
 	r.clock.recentWriters = wrote
 	for _, l := range r.sortedLinks {
 		r.abortRound(l)
-		l.summaryDue = true
+		l.summaries.Send()
 	}
 }

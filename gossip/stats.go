@@ -190,12 +190,12 @@ func (r *Replicator) QuickStats() Stats {
 	s := r.stats
 	s.Links = len(r.sortedLinks)
 	for _, l := range r.sortedLinks {
-		s.OpsCoalesced += l.queue.coalesced + l.large.coalesced
-		s.QueuedOps += l.queuedOps()
+		s.OpsCoalesced += l.ops.Coalesced()
+		s.QueuedOps += l.ops.Len()
 		s.QueuedBytes += l.queuedBytes
-		s.QueuedMax = max(s.QueuedMax, l.queuedOps())
-		s.QueuedLarge += l.large.len()
-		if l.behind {
+		s.QueuedMax = max(s.QueuedMax, l.ops.Len())
+		s.QueuedLarge += l.ops.LargeLen()
+		if l.rounds.IsBehind() {
 			s.LinksBehind++
 		}
 		if l.choked {
@@ -224,10 +224,10 @@ func (r *Replicator) QuickStats() Stats {
 func (r *Replicator) Links() []LinkStats {
 	out := make([]LinkStats, 0, len(r.sortedLinks))
 	for _, l := range r.sortedLinks {
+		offset, age := l.skew.Offset()
 		out = append(out, LinkStats{
-			Peer: l.peer, Role: l.role, QueuedOps: l.queuedOps(), QueuedBytes: l.queuedBytes, Choked: l.choked, Behind: l.behind,
-			Session: l.round != nil, InSync: l.inSync, Unequal: l.unequal, ClockOffset: l.clockOffset, Heard: l.gotSummary,
-			ClockOffsetAge: time.Duration(l.summaryAt - l.clockOffsetAt),
+			Peer: l.peer, Role: l.role, QueuedOps: l.ops.Len(), QueuedBytes: l.queuedBytes, Choked: l.choked, Behind: l.rounds.IsBehind(),
+			Session: l.round != nil, InSync: l.summaries.InSync(), Unequal: l.summaries.Unequal(), ClockOffset: offset, Heard: l.summaries.Heard(), ClockOffsetAge: age,
 		})
 	}
 	return out

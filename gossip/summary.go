@@ -1,9 +1,9 @@
 package gossip
 
 import (
-	"math"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/internal/rounds"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 )
@@ -26,11 +26,11 @@ func (r *Replicator) summaryEvery(l *link) int64 {
 // nextSummary returns the earliest time for the next periodic summary on l. After a write,
 // the summary shares a frame with the write's announcement.
 func (r *Replicator) nextSummary(l *link) int64 {
-	due := l.sentAt + r.summaryEvery(l)
+	var afterOp int64
 	if l.role == RoleTree {
-		due = max(due, l.firstOpAt+r.announceEvery(l))
+		afterOp = r.announceEvery(l)
 	}
-	return r.onSharedTick(l, due)
+	return r.onSharedTick(l, l.summaries.Earliest(r.summaryEvery(l), afterOp))
 }
 
 // tickSummaries schedules the periodic summaries: every summaryEvery while the replica
@@ -43,26 +43,27 @@ func (r *Replicator) tickSummaries() {
 	var current reconcile.Root
 	taken := false
 	for _, l := range r.sortedLinks {
-		if l.summaryDue || now < r.nextSummary(l) {
+		if l.summaries.Pending() || now < r.nextSummary(l) {
 			continue
 		}
 		if !taken {
 			current, taken = r.root(), true
 		}
-		if now >= l.idleAt || current != l.sentRoot || l.differs() {
-			l.summaryDue = true
+		if now >= l.summaries.WantedAt(current) {
+			l.summaries.Send()
 		}
 	}
 }
 
 // sendSummary appends this replica's summary to the current frame for l.
 func (r *Replicator) sendSummary(l *link) {
-	s := r.root()
-	appendSummary(r.enc, summary{root: s, cut: r.lastCut(), ask: l.ask, wallMs: uint64(r.wallNs / int64(time.Millisecond)), joining: r.join.joining, stale: r.join.stale, unverified: r.join.unverified})
+	s := summaryMessage{
+		root: r.root(), cut: r.lastCut(), wallMs: uint64(r.wallNs / int64(time.Millisecond)),
+		joining: r.join.joining, stale: r.join.stale, unverified: r.join.unverified,
+	}
+	s.ask = l.summaries.Sent(r.nowNs, s.root, r.nextIdleSummary(l))
+	appendSummary(r.enc, s)
 	r.stats.SummariesSent++
-	l.summaryDue, l.ask = false, false
-	l.sentRoot, l.sentAt, l.firstOpAt = s, r.nowNs, 0
-	l.idleAt = r.nextIdleSummary(l)
 }
 
 // nextIdleSummary returns when to send the next summary (Merkle roots) on l if the
@@ -98,18 +99,9 @@ const (
 
 // markConverged records that this replica and the peer of l hold the same data, apart
 // from ops in flight.
-//
-// It also resets l.cooldown, the growing delay between anti-entropy rounds, but only if
-// no round has run for twice that delay. Resetting it on every match would let a
-// recurring mismatch trigger rounds at the highest rate.
 func (r *Replicator) markConverged(l *link) {
-	l.unequal = 0
-	if r.nowNs >= l.cooldownEnd+l.cooldown {
-		l.cooldown = 0
-	}
-	if l.need == needSummary {
-		l.need = needNone
-	}
+	l.summaries.Settle()
+	l.rounds.Converged(r.nowNs)
 	r.everSynced, l.deletesHeld = true, false
 	if r.lacksOnlyInFlight(l) {
 		r.noteMerged(l, l.standing)
@@ -119,40 +111,28 @@ func (r *Replicator) markConverged(l *link) {
 
 // handleSummary compares the peer's summary with the local root. It requests an
 // anti-entropy round if the first summary on a link differs, or if several in a row do.
-func (r *Replicator) handleSummary(l *link, s summary) {
+func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 	r.stats.SummariesReceived++
-	first := !l.gotSummary
-	// A peer repeats an unchanged summary early only if it believes that the replicas differ.
-	repeated := !first && s.root == l.rootAtSummary && r.nowNs-l.summaryAt < int64(r.cfg.Limits.SummaryIdle)/2
 	wasCurrent := l.standing >= standingCurrent
-	l.gotSummary, l.summaryAt, l.standing = true, r.nowNs, standingOf(s)
-	l.rootAtSummary = r.root()
-	if l.checking {
-		l.checking, l.needAt = false, min(l.needAt, r.nowNs)
-	}
-	l.peerCells = int(min(s.root.Data.Count, math.MaxInt32))
-	l.peerEmpty = l.peerCells == 0
-	previous := l.clockOffset
-	l.updateClockOffset(s.wallMs, r.wallNs)
-	if first || (l.clockOffset-previous).Abs() > minQueueing/2 {
-		l.clockOffsetAt = r.nowNs
-	}
-	if l.inSync = l.rootAtSummary == s.root; l.inSync {
+	l.standing = standingOf(s)
+	l.skew.Update(r.nowNs, s.wallMs, r.wallNs, l.rtt)
+	l.rounds.Checked(r.nowNs)
+	receipt := l.summaries.Receive(r.nowNs, s.root, r.root(), int64(r.cfg.Limits.SummaryIdle))
+	first := receipt.First
+	if receipt.InSync {
 		r.join.matched = true
 		r.markConverged(l)
 		if s.ask && l.round == nil { // the peer asked for a round that is no longer needed; reply so that the peer sees the match
-			l.summaryDue = true
+			l.summaries.Send()
 		}
-		l.need, l.behind = needNone, false
-		// The peer has our current root, so our idle summary can wait, unless the peer
-		// needs that summary to learn that it has caught up.
-		if r.root() == l.sentRoot && !repeated {
-			l.idleAt = r.nextIdleSummary(l)
+		l.rounds.Equal()
+		if receipt.Redundant {
+			l.summaries.PostponeIdle(r.nextIdleSummary(l))
 		}
 		return
 	}
 	if s.ask && !l.initiator { // the peer wants a fresh summary before it starts a round
-		l.summaryDue = true
+		l.summaries.Send()
 	}
 	awaitsCurrentPeer := r.join.stale && r.join.received < standingCurrent
 	threshold := unequalQuiet
@@ -172,24 +152,23 @@ func (r *Replicator) handleSummary(l *link, s summary) {
 	}
 	r.stats.SummariesUnequal++
 	r.summaryDiffers(l, s.root)
-	if l.unequal++; l.round != nil {
+	l.summaries.Mismatch()
+	if l.round != nil {
 		return
 	}
 	switch {
 	case s.ask && l.initiator:
-		if l.need == needStart {
-			l.need = needNone // the empty peer has chosen us as its source, so stop waiting and start now
-		}
-		r.requestRound(l, needPeer, 0)
-	case first && l.peerEmpty && r.replica.Cells().Len() > 0: // wait, because the empty peer may choose to copy its data from another node
-		r.requestRound(l, needStart, bootstrapGrace)
+		l.rounds.Cancel(rounds.Start) // the empty peer has chosen us as its source, so stop waiting and start now
+		r.requestRound(l, rounds.Peer, 0)
+	case first && l.summaries.PeerEmpty() && r.replica.Cells().Len() > 0: // wait, because the empty peer may choose to copy its data from another node
+		r.requestRound(l, rounds.Start, bootstrapGrace)
 	case first && (l.initiator || r.canBootstrapFrom(l)):
-		r.requestRound(l, needStart, 0)
+		r.requestRound(l, rounds.Start, 0)
 	case first: // the peer sees the same mismatch and will start the round
-		r.requestRound(l, needStart, r.cfg.Limits.SummaryEvery)
+		r.requestRound(l, rounds.Start, r.cfg.Limits.SummaryEvery)
 	case awaitsCurrentPeer && !wasCurrent && l.standing >= standingCurrent: // the peer has just caught up, and this replica is waiting for such a peer
-		r.requestRound(l, needStart, 0)
-	case l.unequal >= threshold && r.nowNs >= l.cooldownEnd:
-		r.requestRound(l, needSummary, 0)
+		r.requestRound(l, rounds.Start, 0)
+	case l.summaries.Unequal() >= threshold && l.rounds.Cooled(r.nowNs):
+		r.requestRound(l, rounds.Summary, 0)
 	}
 }

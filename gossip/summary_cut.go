@@ -205,7 +205,7 @@ func (r *Replicator) lastCut() *cut {
 // compareCuts compares the peer's summary s with this replica, ignoring recent ops that
 // may be in flight. It reports whether the clocks match and whether the cells match.
 // Call it only if the full roots differ.
-func (r *Replicator) compareCuts(s summary) (clock, data bool) {
+func (r *Replicator) compareCuts(s summaryMessage) (clock, data bool) {
 	r.buckets.expire(r.nowNs)
 	theirs, ours := s.root, reconcile.Root{}
 	switch {

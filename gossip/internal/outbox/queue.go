@@ -1,4 +1,4 @@
-package gossip
+package outbox
 
 import (
 	"slices"
@@ -15,14 +15,14 @@ const (
 	// Op.Covers), which bounds the cost of merging another op into it. At the limit,
 	// the next op for the key is queued separately.
 	maxCoverSpans = 32
-	// maxQueueCovers limits the total number of ranges of op IDs that the merged ops in
+	// MaxCovers limits the total number of ranges of op IDs that the merged ops in
 	// a queue stand for (see Op.Covers).
 	//
 	// Merging delivers op IDs out of order. Until the queue drains, each range is
 	// therefore a separate interval in the receiver's version vector, and the receiver
 	// scans all intervals for every op that it applies. Beyond the limit, it is cheaper
 	// to drop the queue and run an anti-entropy round.
-	maxQueueCovers = 4096
+	MaxCovers = 4096
 )
 
 // A queue is a FIFO of ops to send on one link. When two ops for the same key are
@@ -40,8 +40,8 @@ type queue struct {
 	coalesced int64 // cumulative number of ops that were coalesced
 }
 
-// opBytes returns the approximate encoded size of op.
-func opBytes(op *crdt.Op) int {
+// OpBytes returns the approximate encoded size of op.
+func OpBytes(op *crdt.Op) int {
 	n := 48 + len(op.Key) + 12*(len(op.Covers)+len(op.Removes))
 	if op.Cell != nil {
 		n += len(op.Cell.Path) + len(op.Cell.Value)
@@ -99,7 +99,7 @@ func (q *queue) push(op *crdt.Op) {
 
 // account updates the queue's totals when op is added (sign 1) or removed (sign -1).
 func (q *queue) account(op *crdt.Op, sign int) {
-	q.bytes += sign * opBytes(op)
+	q.bytes += sign * OpBytes(op)
 	q.spans += sign * coverSpans(op)
 }
 

@@ -1,8 +1,7 @@
-package gossip
+package outbox
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"testing"
 
@@ -132,90 +131,5 @@ func TestQueueCoalescesHotKeys(t *testing.T) {
 		if op.Covers.Len() > crdt.MaxCovers || op.Removes.Len() > crdt.MaxRemoves {
 			t.Fatalf("an op covers %d and removes %d dots", op.Covers.Len(), op.Removes.Len())
 		}
-	}
-}
-
-func TestRing(t *testing.T) {
-	g := ring{maxOps: 300, maxBytes: 1 << 20, maxAge: 100}
-	w := newWriter(1)
-	var ops []*crdt.Op
-	for i := range 1000 {
-		op := w.put(t, fmt.Sprintf("k%d", i), "")
-		if i%10 == 9 { // this op covers the previous one, as if they had been coalesced
-			op.Covers = crdt.DotsOf(crdt.Dot{Inc: 1, Seq: op.Dot.Seq - 1})
-		} else if i%10 == 8 {
-			continue
-		}
-		ops = append(ops, op)
-		g.push(int64(i), op)
-	}
-	if g.ops.Len() != 300 {
-		t.Fatalf("%d ops held", g.ops.Len())
-	}
-	found, missing := g.find(crdt.Dots{{Inc: 1, Lo: 989, Hi: 990}, {Inc: 1, Lo: 998, Hi: 1005}, {Inc: 2, Lo: 1, Hi: 1 << 62}}, nil)
-	var got []uint64
-	for _, op := range found {
-		got = append(got, op.Dot.Seq)
-	}
-	if want := []uint64{990, 998, 1000}; !slices.Equal(got, want) {
-		t.Fatalf("found %v, want %v", got, want)
-	}
-	if want := (crdt.Dots{{Inc: 1, Lo: 1001, Hi: 1005}, {Inc: 2, Lo: 1, Hi: 1 << 62}}); !slices.Equal(missing, want) {
-		t.Fatalf("missing %v, want %v", missing, want)
-	}
-	g.expire(1050)
-	if g.at(0).at != 950 {
-		t.Fatalf("the oldest op has time %d, want 950", g.at(0).at)
-	}
-	g.maxBytes = g.bytes / 2
-	g.push(1050, ops[0])
-	if g.bytes > g.maxBytes || g.ops.Len() == 0 {
-		t.Fatalf("%d bytes, at most %d", g.bytes, g.maxBytes)
-	}
-	g.expire(1 << 40)
-	if g.ops.Len() != 0 || g.bytes != 0 {
-		t.Fatalf("%d ops, %d bytes after all expired", g.ops.Len(), g.bytes)
-	}
-}
-
-func TestSpans(t *testing.T) {
-	span := rapid.Custom(func(t *rapid.T) crdt.Span {
-		lo := rapid.Uint64Range(1, 20).Draw(t, "lo")
-		return crdt.Span{Inc: crdt.Inc(rapid.Uint64Range(1, 2).Draw(t, "inc")), Lo: lo, Hi: lo + rapid.Uint64Range(0, 4).Draw(t, "more")}
-	})
-	rapid.Check(t, func(t *rapid.T) {
-		a, b := rapid.SliceOfN(span, 0, 8).Draw(t, "a"), rapid.SliceOfN(span, 0, 8).Draw(t, "b")
-		var da, db crdt.Dots
-		for _, sp := range a {
-			da = da.With(sp)
-		}
-		for _, sp := range b {
-			db = db.With(sp)
-		}
-		if got := dotsOf(slices.Clone(a)); !slices.Equal(got, da) {
-			t.Fatalf("dotsOf %v = %v", a, got)
-		}
-		var rest crdt.Dots
-		common := false
-		for d := range da.All() {
-			if db.Contains(d) {
-				common = true
-			} else {
-				rest = rest.With(crdt.Span{Inc: d.Inc, Lo: d.Seq, Hi: d.Seq})
-			}
-		}
-		if got := minus(da, db); !slices.Equal(got, rest) {
-			t.Fatalf("minus %v, want %v", got, rest)
-		}
-		if overlap(da, db) != common {
-			t.Fatalf("overlap %v", !common)
-		}
-		if size(da) != da.Len() {
-			t.Fatalf("size %d", size(da))
-		}
-	})
-	huge := crdt.Dots{{Inc: 1, Lo: 1, Hi: 1<<64 - 1}, {Inc: 2, Lo: 1, Hi: 1<<64 - 1}}
-	if got := size(huge); got != math.MaxInt {
-		t.Fatalf("size of everything is %d", got)
 	}
 }

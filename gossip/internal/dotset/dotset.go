@@ -1,4 +1,6 @@
-package gossip
+// Package dotset has operations on sets of dots whose cost depends only on the number of spans, because a
+// span from a peer can be arbitrarily large.
+package dotset
 
 import (
 	"cmp"
@@ -8,9 +10,9 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 )
 
-// dotsOf returns the union of spans, which may be unsorted and may overlap. It sorts
+// Of returns the union of spans, which may be unsorted and may overlap. It sorts
 // spans in place.
-func dotsOf(spans []crdt.Span) crdt.Dots {
+func Of(spans []crdt.Span) crdt.Dots {
 	slices.SortFunc(spans, func(a, b crdt.Span) int {
 		return cmp.Or(cmp.Compare(a.Inc, b.Inc), cmp.Compare(a.Lo, b.Lo))
 	})
@@ -25,9 +27,9 @@ func dotsOf(spans []crdt.Span) crdt.Dots {
 	return out
 }
 
-// size returns the number of dots in d. It saturates at math.MaxInt, because a span
+// Size returns the number of dots in d. It saturates at math.MaxInt, because a span
 // from a peer can be arbitrarily large.
-func size(d crdt.Dots) int {
+func Size(d crdt.Dots) int {
 	var n uint64
 	for _, sp := range d {
 		if n += sp.Hi - sp.Lo; n >= math.MaxInt-1 || sp.Hi-sp.Lo >= math.MaxInt-1 {
@@ -38,9 +40,9 @@ func size(d crdt.Dots) int {
 	return int(n)
 }
 
-// split partitions dots in two. The first result holds the dots whose incarnation
+// Split partitions dots in two. The first result holds the dots whose incarnation
 // satisfies the given predicate, and the second result holds the rest.
-func split(dots crdt.Dots, in func(crdt.Inc) bool) (yes, no crdt.Dots) {
+func Split(dots crdt.Dots, in func(crdt.Inc) bool) (yes, no crdt.Dots) {
 	for i := 0; i < len(dots); {
 		j := i + 1
 		for j < len(dots) && dots[j].Inc == dots[i].Inc {
@@ -56,8 +58,8 @@ func split(dots crdt.Dots, in func(crdt.Inc) bool) (yes, no crdt.Dots) {
 	return yes, no
 }
 
-// minus returns the dots of a that are not in b.
-func minus(a, b crdt.Dots) crdt.Dots {
+// Minus returns the dots of a that are not in b.
+func Minus(a, b crdt.Dots) crdt.Dots {
 	var out crdt.Dots
 	for _, sp := range a {
 		// Both sets are sorted, so spans of b that end before sp cannot overlap any
@@ -84,4 +86,20 @@ func minus(a, b crdt.Dots) crdt.Dots {
 		}
 	}
 	return out
+}
+
+// Overlap reports whether a and b have a dot in common.
+func Overlap(a, b crdt.Dots) bool {
+	for i, j := 0, 0; i < len(a) && j < len(b); {
+		x, y := a[i], b[j]
+		switch {
+		case x.Inc < y.Inc || x.Inc == y.Inc && x.Hi < y.Lo:
+			i++
+		case y.Inc < x.Inc || y.Hi < x.Lo:
+			j++
+		default:
+			return true
+		}
+	}
+	return false
 }
