@@ -51,6 +51,11 @@ const (
 	kindBatch
 )
 
+// MessageKinds names the elements of [Stats.Messages].
+var MessageKinds = [...]string{
+	"hello", "op", "ihave", "graft", "summary", "round", "busy", "abort", "prune", "choke", "behind", "beacon", "ack_request", "acks", "batch",
+}
+
 // Message size limits and element counts.
 const (
 	maxMessageFields = 64

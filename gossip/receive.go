@@ -19,6 +19,7 @@ func (r *Replicator) readMessage(l *link) error {
 	if fields < want {
 		return malformed("gossip message has too few elements for its type")
 	}
+	r.stats.Messages[kind-kindHello]++
 	more := fields - want
 	if err := r.dispatch(l, kind, &more); err != nil {
 		return err

@@ -35,6 +35,9 @@ type Stats struct {
 	BytesSent, BytesReceived   int64
 	OpsSentFar, BytesSentFar   int64 // traffic to peers in other zones; see SetNear
 
+	// Messages counts the received messages of each of MessageKinds. A frame has one or more.
+	Messages [len(MessageKinds)]int64
+
 	// Announcements.
 	IHavesSent, IHavesReceived int64 // number of dots announced
 	GraftsSent, GraftsReceived int64 // number of GRAFT messages

@@ -34,7 +34,7 @@ type keyspaceCollector struct {
 	measures []keyspaceMeasure
 	// Descriptors of the metrics that do not fit keyspaceMeasure, because they have a
 	// second label or are histograms. They are created once rather than per keyspace.
-	sessions, sessionBytes, keyspaceDrops, refused, roles, lag, originP50, originP99 *prometheus.Desc
+	messages, sessions, sessionBytes, keyspaceDrops, refused, roles, lag, originP50, originP99 *prometheus.Desc
 
 	mu       sync.Mutex      // protects detailed
 	detailed map[string]bool // the keyspaces that export all their series
@@ -43,6 +43,7 @@ type keyspaceCollector struct {
 func newKeyspaceCollector(set *replicas.Set) prometheus.Collector {
 	c := &keyspaceCollector{
 		measures:      keyspaceMeasures(),
+		messages:      describe("messages_received_total", "Replication messages received from peers, by kind: op and batch carry writes; ihave, graft and prune maintain the broadcast trees; summary, round, busy and abort belong to anti-entropy; the others are hello, choke, behind, beacon, ack_request and acks. A kind appears with its first message.", "keyspace", "kind"),
 		sessions:      describe("sessions_total", "Completed anti-entropy rounds, by outcome.", "keyspace", "outcome"),
 		sessionBytes:  describe("session_bytes_total", "Bytes transferred in anti-entropy rounds.", "keyspace", "direction"),
 		keyspaceDrops: describe("keyspace_drops_total", "Items that this node discarded while processing a keyspace, by reason.", "keyspace", "reason"),
@@ -176,6 +177,11 @@ func (c *keyspaceCollector) collectKeyspace(ch chan<- prometheus.Metric, ks *key
 	}
 	if !detailed {
 		return
+	}
+	for i, kind := range gossip.MessageKinds {
+		if s.Messages[i] > 0 {
+			counts(c.messages, s.Messages[i], kind)
+		}
 	}
 	counts(c.sessions, s.SessionsDone, "done")
 	counts(c.sessions, s.SessionsAborted, "aborted")
