@@ -40,10 +40,12 @@ type syncRound struct {
 	slots          Pace // holds the round's concurrency slot
 	outbound       bool
 	bootstrap      bool // this replica was empty when the round started
+	catchUp        bool // the round can make this stale replica current
 	bulk           bool // the peer had many more cells when the round started; see bulkCells
 	paced          bool
 	peerStanding   standing // of the peer when the round started
 	sent, received uint64
+	startedAt      int64
 	activeAt       int64
 	next           []byte // next message to send, already taken from core
 	decided        bool   // the round's deletes have been applied, or blocked as a suspected mass deletion
@@ -89,7 +91,7 @@ func (r *Replicator) startRounds() {
 		if !r.mayStart(l) {
 			continue
 		}
-		if r.canBootstrapFrom(l) {
+		if r.isSource(l) {
 			if !chosen {
 				source, wait = r.bootstrapSource()
 				chosen = true
@@ -101,7 +103,7 @@ func (r *Replicator) startRounds() {
 		if !l.initiator {
 			l.summaries.Ask()
 			l.rounds.Postpone(r.nowNs + r.summaryEvery(l))
-			// This replica is empty and has asked the peer to fill it. If the peer does
+			// This replica is empty or stale, and has asked the peer to fill it. If the peer does
 			// not start the round by the deadline, try other peers before asking this
 			// one again.
 			if l == source {
@@ -155,11 +157,12 @@ func (r *Replicator) summaryStale(l *link) bool {
 func (r *Replicator) attachRound(l *link, round *syncRound) {
 	round.slots = r.slotsFor(l)
 	round.bootstrap = r.replica.Cells().Len() == 0
+	round.catchUp = r.canCatchUpFrom(l)
 	round.bulk = r.lacksBulk(l)
 	round.core.ScaleWindow(l.windowScale())
 	round.paced = !round.bootstrap && !l.summaries.PeerEmpty()
 	round.peerStanding = l.standing
-	round.activeAt, round.checkedAt = r.nowNs, r.nowNs
+	round.startedAt, round.activeAt, round.checkedAt = r.nowNs, r.nowNs, r.nowNs
 	l.rounds.Begin()
 	l.round = round
 }
@@ -329,7 +332,7 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 	l.rounds.Conclude(r.nowNs)
 	l.deletesHeld = false
 	r.noteMerged(l, round.peerStanding)
-	if round.bootstrap {
+	if round.bootstrap || round.catchUp {
 		r.recheckAfterBootstrap(l)
 	}
 	r.stats.SessionsConcluded++

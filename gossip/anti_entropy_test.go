@@ -81,6 +81,7 @@ func TestClockIsMergedOnlyAtConclusion(t *testing.T) {
 		mustPut(t, b, start, fmt.Sprint("b", i))
 		mustPut(t, a, start, fmt.Sprint("a", i))
 	}
+	b.ring.reset() // so that b pushes no first ops
 	linkUp(start, a, b)
 	a.LinkUp(start, "origin", RoleDirect)
 	for a.Stats().CellsProvided == 0 {

@@ -45,12 +45,13 @@ func (r *Replicator) Choked() bool { return r.choked }
 // queued for this replica or has stopped pushing ops. Missing ops that other peers have
 // announced are requested at once, and an anti-entropy round fetches the rest. The
 // round is skipped if the two replicas last had the same Merkle roots and this replica
-// has not changed since.
+// has not changed since, or if it has other paths. A peer that has dropped ops asks for one anyway.
 func (r *Replicator) handleBehind(l *link) {
 	r.stats.BehindReceived++
 	l.epoch++ // stop relying on this peer to push any writer's ops
 	r.expediteWants()
-	if l.initiator && !(l.summaries.InSync() && l.summaries.ComparedWith(r.root())) {
+	equal := l.summaries.InSync() && l.summaries.ComparedWith(r.root())
+	if l.initiator && !equal && !r.hasOtherPaths(l) {
 		r.requestRound(l, rounds.Behind, 0)
 	}
 }

@@ -26,7 +26,8 @@ const (
 //
 // A beacon follows the origin's broadcast tree like an op. As with an op, a link that
 // delivers a duplicate is pruned from the tree. Unlike an op, a lost beacon is never
-// sent again, because its absence shows the lag just as well.
+// sent again, because its absence shows the lag just as well. A sparse topology measures
+// the lag only by its ops, because the beacons would cost each node twelve frames per write.
 //
 // In a mirror (a read-only replica of a strong keyspace), the beacon also carries the
 // origin's [Position].
@@ -81,7 +82,7 @@ func (r *Replicator) tickBeacon() {
 	r.beaconAt = r.nowNs + every
 	b := beacon{origin: r.replica.Inc(), at: crdt.HLCAt(r.wallNs / int64(time.Millisecond))}
 	for _, l := range r.sortedLinks {
-		if l.role != RoleQuiet {
+		if l.role != RoleQuiet && l.role != RoleTree {
 			r.sendBeacon(l, b)
 		}
 	}
@@ -121,7 +122,7 @@ func (r *Replicator) handleBeacon(from *link, b beacon) {
 	o.beacon = b.at
 	r.lags.record(o, ms, r.nowNs)
 	for _, l := range r.sortedLinks {
-		if l != from && r.forwardsTo(from, l, b.origin) {
+		if l != from && l.role != RoleTree && r.forwardsTo(from, l, b.origin) {
 			r.sendBeacon(l, b)
 		}
 	}

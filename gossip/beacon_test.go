@@ -54,7 +54,7 @@ func TestLagQuantiles(t *testing.T) {
 func TestLagOriginsAreBounded(t *testing.T) {
 	r := newReplicator("a", 1, Limits{})
 	r.LinkUp(start, "b", RoleTree)
-	r.LinkUp(start, "c", RoleTree)
+	r.LinkUp(start, "c", RoleDirect)
 	at := crdt.HLCAt(start.UnixMilli())
 	for i := range maxOrigins + 10 {
 		r.handleBeacon(r.links["b"], beacon{origin: crdt.Inc(100 + i), at: at})
@@ -115,72 +115,34 @@ func TestBeaconsFollowWrites(t *testing.T) {
 	}
 }
 
-// In a sparse topology, beacons are forwarded hop by hop, at most once per link.
-func TestBeaconsCrossTrees(t *testing.T) {
-	names := []PeerID{"a", "b", "c", "d"}
-	var all []*Replicator
-	for i, name := range names {
-		all = append(all, newReplicator(name, crdt.Inc(i+1), Limits{}))
-	}
-	for i, r := range all { // a ring a-b-c-d-a; the link from b to c is made quiet below
-		n := len(all)
-		r.LinkUp(start, names[(i+1)%n], RoleTree)
-		r.LinkUp(start, names[(i+n-1)%n], RoleTree)
-	}
-	all[1].SetRole("c", RoleQuiet)
-	now := run(t, start, 5*time.Second, all...)
-	mustPut(t, all[0], now, "k")
-	run(t, now, 30*time.Second, all...)
-	for i, want := range []int64{0, 6, 6, 6} {
-		r := all[i]
-		_, origins := r.Lags(10)
-		if want > 0 && (len(origins) != 1 || origins[0].Recent < want) {
-			t.Errorf("%s recorded %+v, want %d beacons", r.cfg.Self, origins, want)
-		}
-		if got := r.Stats().BeaconsReceived; got > 2*want {
-			t.Errorf("%s: %d beacons came over two links, for %d", r.cfg.Self, got, want)
-		}
-	}
-}
-
-// With many rarely writing origins, each node forwards few beacons and receives each
-// about once. With NoBeacons, there are none and almost no frames.
+// A sparse topology measures the lag by the ops alone, so rarely writing origins cause almost no frames.
 func TestManyWritersAreQuiet(t *testing.T) {
 	const nodes = 40
-	for name, c := range map[string]struct {
-		noBeacons      bool
-		frames, beacon float64 // upper bounds, per node and second
-	}{
-		"with beacons": {false, 4, 2.5},
-		"without":      {true, 1, 0},
-	} {
-		var all []*Replicator
-		for i := range nodes {
-			r := newReplicator(PeerID(fmt.Sprintf("n%02d", i)), crdt.Inc(i+1), Limits{})
-			r.cfg.NoBeacons = c.noBeacons
-			mustPut(t, r, start, fmt.Sprint("k", i)) // spreads through anti-entropy, so no broadcast tree forms
-			all = append(all, r)
+	var all []*Replicator
+	for i := range nodes {
+		all = append(all, newReplicator(PeerID(fmt.Sprintf("n%02d", i)), crdt.Inc(i+1), Limits{}))
+	}
+	for i, r := range all {
+		for _, hop := range []int{1, 4, 13} {
+			r.LinkUp(start, all[(i+hop)%nodes].cfg.Self, RoleTree)
+			r.LinkUp(start, all[(i+nodes-hop)%nodes].cfg.Self, RoleTree)
 		}
-		for i, r := range all {
-			for _, hop := range []int{1, 4, 13} {
-				r.LinkUp(start, all[(i+hop)%nodes].cfg.Self, RoleTree)
-				r.LinkUp(start, all[(i+nodes-hop)%nodes].cfg.Self, RoleTree)
-			}
+		mustPut(t, r, start, fmt.Sprint("k", i))
+	}
+	now := run(t, start, 25*time.Second, all...)
+	count := func() (frames float64) {
+		for _, r := range all {
+			frames += float64(r.Stats().FramesSent)
 		}
-		now := run(t, start, 25*time.Second, all...)
-		count := func() (frames, beacons float64) {
-			for _, r := range all {
-				frames += float64(r.Stats().FramesSent)
-				beacons += float64(r.Stats().BeaconsReceived)
-			}
-			return frames, beacons
-		}
-		frames, beacons := count()
-		run(t, now, 30*time.Second, all...)
-		f, b := count()
-		if f, b := (f-frames)/30/nodes, (b-beacons)/30/nodes; f > c.frames || b > c.beacon || !c.noBeacons && b < 0.5 {
-			t.Errorf("%s: %.2f frames and %.2f beacons per node and second, want at most %.2f and %.2f", name, f, b, c.frames, c.beacon)
-		}
+		return frames
+	}
+	before := count()
+	run(t, now, 30*time.Second, all...)
+	if rate := (count() - before) / 30 / nodes; rate > 0.2 {
+		t.Errorf("%.2f frames per node and second, want at most 0.2", rate)
+	}
+	if _, origins := all[0].Lags(nodes); len(origins) != nodes-1 {
+		t.Errorf("the lag of %d origins is known, want %d", len(origins), nodes-1)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 const sourceWait = int64(50 * time.Millisecond)
 
 // bootstrapGrace is how long this replica waits before it starts sending its data to an
-// empty peer that has not asked for it. The delay lets the peer choose another
-// bootstrap source.
+// empty or stale peer that has not asked for it. The delay lets the peer choose another
+// source.
 const bootstrapGrace = 3 * time.Second
 
 // A bootstrap source is too slow if it sends less than minBootstrapRate bytes per
@@ -52,19 +52,44 @@ func (r *Replicator) canBootstrapFrom(l *link) bool {
 	return r.replica.Cells().Len() == 0 && l.summaries.PeerHasData()
 }
 
-// bootstrapSource chooses the link from which to fill this empty replica. It prefers a
+// isSource reports whether this replica should get what it lacks from one peer at a time, and the peer of
+// l qualifies. Rounds with several peers would all transfer the same cells.
+func (r *Replicator) isSource(l *link) bool { return r.canBootstrapFrom(l) || r.canCatchUpFrom(l) }
+
+// canCatchUpFrom reports whether this replica is stale, and a round on l would make it current.
+func (r *Replicator) canCatchUpFrom(l *link) bool {
+	return r.join.stale && r.join.received < standingCurrent && l.standing >= standingCurrent
+}
+
+// catchingUp reports whether a round that makes this replica current has started recently. A slow one
+// does not keep the other peers waiting.
+func (r *Replicator) catchingUp() bool {
+	return slices.ContainsFunc(r.sortedLinks, func(l *link) bool {
+		return l.round != nil && l.round.catchUp && !l.round.decided && r.nowNs-l.round.startedAt < int64(bootstrapGrace)
+	})
+}
+
+// peerChoosesSource reports whether the peer of l will ask one of its peers for a round; see isSource.
+func (r *Replicator) peerChoosesSource(l *link) bool {
+	if l.summaries.PeerEmpty() {
+		return r.replica.Cells().Len() > 0
+	}
+	return l.choosesSource && l.standing == standingStale && !r.join.joining && !r.join.stale
+}
+
+// bootstrapSource chooses the link from which to fill this empty or stale replica. It prefers a
 // peer in the same zone, then the lowest round-trip time, and breaks ties at random. A
 // peer that was busy or did not respond is skipped until its retry time. The result
 // wait is true if it is too early to choose, or if a source has already been chosen.
 func (r *Replicator) bootstrapSource() (best *link, wait bool) {
-	if r.bootstrapping() || r.nowNs < r.sourceDeadline {
+	if r.bootstrapping() || r.catchingUp() || r.nowNs < r.sourceDeadline {
 		return nil, true
 	}
 	for _, l := range r.sortedLinks {
 		switch {
 		case !l.summaries.Heard() && !l.broken && r.nowNs-l.since < sourceWait:
 			return nil, true
-		case !r.canBootstrapFrom(l) || !r.mayStart(l):
+		case !r.isSource(l) || !r.mayStart(l):
 		case best == nil || l.closerThan(best):
 			best = l
 		}
@@ -92,7 +117,7 @@ func (r *Replicator) sourceTooSlow(l *link, round *syncRound) bool {
 	})
 }
 
-// recheckAfterBootstrap is called after this replica has copied its initial data from
+// recheckAfterBootstrap is called after this replica has copied its initial data, or caught up, from
 // the peer of l. The other peers probably hold the same data, which would make
 // anti-entropy rounds with them unnecessary. So it postpones those rounds and asks the
 // peers for fresh summaries (Merkle roots) to compare.

@@ -308,6 +308,7 @@ func (r *Replicator) noteDelivered(l *link, o *origin) {
 		return
 	}
 	if o.mark(l)&pruneSent != 0 && l.role != RoleBridge {
+		l.control.FlushPrunes() // see noteDuplicateOp
 		if o.parentLink() != nil || r.nowNs-o.lastPruneAt(l) < repruneAfter {
 			return
 		}
@@ -325,8 +326,8 @@ func (r *Replicator) noteDelivered(l *link, o *origin) {
 // noteDuplicateOp is called when l has delivered an op that was already known.
 //
 // A writer's first op that has no tree crosses every link in both directions, and in a fleet
-// most writers rarely send a second. The PRUNE therefore waits for the next frame, at the latest the
-// summary that follows the op, and this node withdraws its own copy if that is still queued.
+// most writers rarely send a second. The PRUNE therefore waits for the next frame or the writer's next
+// op, and this node withdraws its own copy if that is still queued.
 func (r *Replicator) noteDuplicateOp(l *link, op *crdt.Op) {
 	o := r.tree.touch(op.Dot.Inc)
 	if p := o.parentLink(); op.Dot.Seq > 1 || l.role != RoleTree || p == nil || p == l || o.mark(l)&pruneSent != 0 || l.control.Prunes() >= maxPrunes {

@@ -82,7 +82,7 @@ func TestDeleteBreaker(t *testing.T) {
 				r.OpenFuse(now, time.Minute)
 			}
 			for _, p := range tc.same {
-				r.links[p].summaries.Receive(now.UnixNano(), r.root(), r.root(), 0)
+				r.links[p].summaries.Receive(now.UnixNano(), r.root(), r.root(), 0, 0)
 			}
 			if tc.after > 0 {
 				r.links["c"].rounds.Conclude(now.Add(tc.after).UnixNano())

@@ -16,6 +16,8 @@ const (
 	// unsettledAfter is how long two replicas' Merkle roots may keep differing without
 	// a completed anti-entropy round before a divergence alarm is raised.
 	unsettledAfter = int64(45 * time.Second)
+	// maxUnnoticed is how late the first mismatch may be seen without shortening unsettledAfter.
+	maxUnnoticed = int64(10 * time.Second)
 	// maxDifferences limits the sample of differing cells that is kept for an
 	// anti-entropy round.
 	maxDifferences = 16
@@ -68,6 +70,7 @@ type Divergence struct {
 // a divergence alarm.
 type divergenceState struct {
 	since        int64 // time of the first mismatch since the last match; 0 if the last summary matched
+	unnoticed    int64 // for how long before since the replicas may have differed, beyond maxUnnoticed
 	ours, theirs reconcile.Root
 	changedAt    int64 // when this replica's root (ours) or the peer's root (theirs) last changed
 	settledAt    int64 // when an anti-entropy round last concluded
@@ -83,10 +86,12 @@ type divergenceState struct {
 //   - One side is still waiting for its initial copy of the data, which can take any
 //     amount of time. This is assumed if the peer is empty, or if this replica has
 //     never matched another replica.
-func (r *Replicator) summaryDiffers(l *link, theirs reconcile.Root) {
+//
+// unheard is the time since the peer's previous summary.
+func (r *Replicator) summaryDiffers(l *link, theirs reconcile.Root, unheard int64) {
 	d := &l.divergence
 	if d.since == 0 {
-		d.since = r.nowNs
+		d.since, d.unnoticed = r.nowNs, max(0, min(unheard, r.nowNs-l.since, int64(r.cfg.Limits.SummaryIdle))-maxUnnoticed)
 	}
 	if ours := r.root(); ours != d.ours || theirs != d.theirs {
 		d.ours, d.theirs, d.changedAt = ours, theirs, r.nowNs
@@ -98,7 +103,7 @@ func (r *Replicator) summaryDiffers(l *link, theirs reconcile.Root) {
 	case !r.everSynced || l.summaries.PeerEmpty() || r.roundProgressing(l):
 	case r.nowNs-d.changedAt >= stuckAfter:
 		r.raiseAlarm(l, ReasonStill)
-	case r.nowNs-max(d.since, d.settledAt) >= unsettledAfter:
+	case r.nowNs-max(d.since-d.unnoticed, d.settledAt) >= unsettledAfter:
 		r.raiseAlarm(l, ReasonUnsettled)
 	}
 }

@@ -66,7 +66,7 @@ func (r *Replicator) NextFrame(now time.Time, peer PeerID, buf []byte, limit int
 
 func (r *Replicator) appendControl(l *link) {
 	if l.control.Take(outbox.Hello) {
-		appendUints(r.enc, kindHello, l.mine, l.theirs, uint64(r.replica.Inc()), uint64(r.replica.Clock().Horizon()), featurePositionRequests)
+		appendUints(r.enc, kindHello, l.mine, l.theirs, uint64(r.replica.Inc()), uint64(r.replica.Clock().Horizon()), featurePositionRequests|featureChoosesSource)
 	}
 	if l.control.Take(outbox.Choke) {
 		if r.choked {

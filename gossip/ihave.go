@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/internal/dotset"
 	"github.com/meshkv/meshkv/gossip/internal/outbox"
 	"github.com/meshkv/meshkv/gossip/internal/rounds"
+	"github.com/meshkv/meshkv/gossip/internal/summary"
 )
 
 const (
@@ -101,10 +102,11 @@ func (r *Replicator) announceEvery(l *link) int64 {
 }
 
 // announceDue returns when the pending announcements of l get a frame of their own, or
-// math.MaxInt64 if none are waiting.
+// math.MaxInt64 if they need none.
 func (r *Replicator) announceDue(l *link) int64 {
 	since, waits := l.have.Waiting()
-	if !waits {
+	lazy := l.summaries.PeerMode()&summary.LazyAnnouncements != 0 && since >= r.repairsUntil
+	if !waits || lazy {
 		return math.MaxInt64
 	}
 	return r.onSharedTick(l, since+r.announceEvery(l))
@@ -236,6 +238,7 @@ func (r *Replicator) graftDue() {
 		}
 		if len(waiting) > 0 {
 			r.graft(w.link, waiting)
+			r.repairsUntil = max(r.repairsUntil, r.nowNs+10*delay)
 			r.addWant(want{link: w.link, dots: waiting, due: r.nowNs + 10*delay, requested: true})
 			missing = dotset.Minus(missing, waiting)
 		}

@@ -36,9 +36,10 @@ type link struct {
 	nextPositionRequest int64
 	position            Position // the last position that this side has sent on the link, or first received on it
 
-	mine, theirs uint64 // random numbers that the two sides exchange in their hellos to identify this link
-	gotHello     bool   // the peer's hello has arrived
-	broken       bool   // the peer sent a malformed frame
+	mine, theirs  uint64 // random numbers that the two sides exchange in their hellos to identify this link
+	choosesSource bool   // the peer asks for a round at once if it is stale; see Replicator.isSource
+	gotHello      bool   // the peer's hello has arrived
+	broken        bool   // the peer sent a malformed frame
 
 	// Pending output.
 	ops         outbox.Ops
@@ -54,6 +55,7 @@ type link struct {
 	summaries  summary.Exchange
 	skew       summary.Skew
 	divergence divergenceState
+	witness    bool     // the peer is asked to announce writes promptly; see witness.go
 	standing   standing // what the peer's last summary said about the peer
 
 	rounds      rounds.Schedule

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/internal/summary"
 	"github.com/meshkv/meshkv/gossip/reconcile"
 )
 
@@ -16,7 +17,7 @@ import (
 //	ihave       [3, dots, large]     the sender has these dots; if large, it will not push them
 //	graft       [4, dots]            the sender requests these dots
 //	summary     [5, hash, count, clock hash, clock count, ask, ms,
-//	             last, hash, count, clock hash, clock count, joining, stale, unverified]
+//	             last, hash, count, clock hash, clock count, joining, stale, unverified, mode]
 //	round       [6, link, id, number, payload]  one message of anti-entropy round id
 //	busy        [7, id, ms]          refuses round id; retry after ms
 //	abort       [8, link, id]        abandons round id
@@ -29,7 +30,8 @@ import (
 //	batch       [15, op]             an op with several cells
 //
 // In a summary, ms is the sender's wall clock, the five optional elements starting at
-// last are the cut, and the three flags are sent only up to the last one that is true.
+// last are the cut, and the four elements after it are sent only up to the last one that is
+// not zero. A fifth would be mistaken for a cut.
 //
 // link is the sum of the tokens in both hellos. It lets the receiver recognize and drop
 // messages from an earlier link between the same peers.
@@ -84,6 +86,8 @@ type summaryMessage struct {
 	joining    bool // the sender has not completed its initial sync
 	stale      bool // the sender may have missed writes while it was down or cut off; version 0.3 and earlier never set it
 	unverified bool // the sender and its peers may not have reached the rest of the cluster; version 0.4 and earlier never set it
+
+	mode summary.Mode
 }
 
 // appendUints encodes numbers as an array. It is also used for messages that consist
@@ -148,7 +152,10 @@ func appendSummary(e *crdt.Encoder, s summaryMessage) {
 		fields += cutFields
 	}
 	flags := []bool{s.joining, s.stale, s.unverified}
-	for len(flags) > 0 && !flags[len(flags)-1] {
+	if s.mode != 0 {
+		fields++
+	}
+	for s.mode == 0 && len(flags) > 0 && !flags[len(flags)-1] {
 		flags = flags[:len(flags)-1]
 	}
 	e.ArrayLen(fields + len(flags))
@@ -162,6 +169,9 @@ func appendSummary(e *crdt.Encoder, s summaryMessage) {
 	}
 	for _, flag := range flags {
 		e.Bool(flag)
+	}
+	if s.mode != 0 {
+		e.Uint(uint64(s.mode))
 	}
 }
 
@@ -256,6 +266,10 @@ func decodeSummary(d *crdt.Decoder, more *int) (s summaryMessage, err error) {
 			*flag, err = d.Bool()
 		}
 	}
+	if err == nil && *more > 0 {
+		*more--
+		err = decodeUints(d, (*uint64)(&s.mode))
+	}
 	return s, err
 }
 
@@ -293,5 +307,8 @@ func requiredFields(kind uint64) int {
 	return -1
 }
 
-// featurePositionRequests is a bit in the last element of a hello; see link.asksForPositions.
-const featurePositionRequests = 1
+// The bits in the last element of a hello.
+const (
+	featurePositionRequests = 1 << iota // see link.asksForPositions
+	featureChoosesSource                // see link.choosesSource
+)

@@ -17,9 +17,8 @@ const (
 	// While none comes, the wait grows up to maxPositionWait.
 	positionOverdue = int64(1100 * time.Millisecond)
 	maxPositionWait = int64(5 * time.Second)
-	// outdatedPosition is the age, relative to the newest position, at which a received
-	// position is a request and not a duplicate.
-	outdatedPosition = 750 * time.Millisecond
+	// maxDuplicateDelay is how long after a position's arrival a copy of it is a duplicate, and not a request.
+	maxDuplicateDelay = int64(750 * time.Millisecond)
 )
 
 // Announce broadcasts the current position of the mirror's source keyspace. The other
@@ -70,13 +69,12 @@ func (r *Replicator) handlePosition(from *link, b beacon) {
 // handleKnownPosition handles a position that is no newer than this mirror's.
 func (r *Replicator) handleKnownPosition(from *link, p Position) {
 	m := &r.mirror
-	age := m.newest.At.WallMs() - p.At.WallMs() // negative if an earlier leader's clock was ahead
 	switch {
 	case from.role != RoleTree || !from.asksForPositions:
-	case age < 0 || age >= outdatedPosition.Milliseconds():
+	case p != m.newest: // a request, which may lack only the last position
 		from.skipsPositions = false
 		r.sendPosition(from)
-	case r.nowNs-m.newestAt < int64(outdatedPosition): // otherwise the peer waits for a position, as this node does
+	case r.nowNs-m.newestAt < maxDuplicateDelay: // otherwise the peer waits for a position, as this node does
 		from.skipsPositions = true
 		if from.position != m.newest { // only this end had stopped using the link, so the peer has seen no duplicate
 			r.sendPosition(from)

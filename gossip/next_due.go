@@ -59,7 +59,7 @@ func (r *Replicator) linkDue(l *link, root reconcile.Root) int64 {
 		due = min(due, max(at, r.nowNs))
 	}
 	if !l.summaries.Pending() {
-		due = min(due, max(r.nextSummary(l), l.summaries.WantedAt(root)))
+		due = min(due, max(r.nextSummary(l), l.summaries.WantedAt(root, r.modeOf(l))))
 	}
 	return due
 }

@@ -74,18 +74,15 @@ func TestLargeOpWithoutAPlannedTreeIsNotAwaited(t *testing.T) {
 	f.untilSpread(f.putLarge(0), 150)
 }
 
-// newClusterWithBothTrees returns a cluster that has learned a tree from the beacons of node 0.
+// newClusterWithBothTrees returns a cluster that has learned a tree from the first op of node 0.
 // It differs from the planned tree, which the node's next ops follow.
 func newClusterWithBothTrees(t *testing.T) *testCluster {
 	f := newTestCluster(t, 40, 1, Limits{})
-	f.plan()
-	for _, r := range f.nodes {
-		r.cfg.NoBeacons = false
-	}
 	mustPut(t, f.nodes[0], f.now, "first")
-	f.stepSize = 10 * time.Millisecond
-	f.run(1000)
+	f.stepSize = 50 * time.Millisecond
+	f.run(700) // until the idle summaries have carried the PRUNEs
 	f.stepSize = time.Millisecond
+	f.plan()
 	return f
 }
 
@@ -96,10 +93,11 @@ func TestPlannedTreeIgnoresTheLearnedOne(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newClusterWithBothTrees(t)
+			before := f.total().OpsDuplicate
 			f.untilSpread(put(f), 10)
 			f.run(500)
-			if s := f.total(); s.PrunesSent == 0 || s.GraftsSent > 0 || s.OpsDuplicate > 0 {
-				t.Errorf("%d prunes, %d grafts and %d duplicates; want only prunes", s.PrunesSent, s.GraftsSent, s.OpsDuplicate)
+			if s := f.total(); s.PrunesSent == 0 || s.GraftsSent > 0 || s.OpsDuplicate > before {
+				t.Errorf("%d prunes, %d grafts and %d duplicates; want only prunes", s.PrunesSent, s.GraftsSent, s.OpsDuplicate-before)
 			}
 		})
 	}

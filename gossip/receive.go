@@ -46,6 +46,7 @@ func (r *Replicator) dispatch(l *link, kind uint64, more *int) error {
 		if err == nil {
 			r.handleHello(l, theirs, mine)
 			l.peerInc, l.asksForPositions = crdt.Inc(inc), features&featurePositionRequests != 0
+			l.choosesSource = features&featureChoosesSource != 0
 			r.checkPeerHorizon(l.peerInc, crdt.Inc(horizon))
 		}
 		return err
@@ -162,6 +163,7 @@ func (r *Replicator) handleHello(l *link, theirs, mine uint64) {
 		r.expediteWants()
 		l.choked, l.skipsPositions = false, false
 		l.summaries.Restart()
+		r.chooseWitnesses()
 		if r.choked {
 			l.control.Raise(outbox.Choke)
 		}

@@ -19,6 +19,9 @@ type RecentOp struct {
 // a link, and only within Limits.RingOps, RingBytes and RingAge. RecentOps scans the
 // whole buffer.
 func (r *Replicator) RecentOps(key string) (ops []RecentOp) {
+	if len(r.sortedLinks) == 0 { // the buffer has at most the first ops
+		return nil
+	}
 	for i := r.ring.ops.Len() - 1; i >= 0; i-- {
 		if s := r.ring.at(i); s.op.Key == key || s.op.Key == "" {
 			ops = append(ops, RecentOp{s.op, r.wallTime(s.at)})
@@ -45,7 +48,7 @@ func (r *Replicator) ForgetRecentOps(match func(*crdt.Cell) bool) {
 // RecentSince returns the arrival time of the oldest op that RecentOps can return, or
 // the zero time if there is none.
 func (r *Replicator) RecentSince() time.Time {
-	if r.ring.ops.Len() == 0 {
+	if r.ring.ops.Len() == 0 || len(r.sortedLinks) == 0 {
 		return time.Time{}
 	}
 	return r.wallTime(r.ring.at(0).at)

@@ -60,10 +60,12 @@ type Replicator struct {
 	causal causalState
 	join   joinState
 
-	links       map[PeerID]*link
-	sortedLinks []*link // the values of the map links, sorted by peer
-	wakes       []PeerID
-	wants       []want
+	links        map[PeerID]*link
+	sortedLinks  []*link // the values of the map links, sorted by peer
+	wakes        []PeerID
+	wants        []want
+	witnesses    int   // the links whose field witness is true
+	repairsUntil int64 // until when requested ops may arrive, which are announced promptly on all links
 
 	enc *crdt.Encoder
 	dec *crdt.Decoder
@@ -262,11 +264,12 @@ func (r *Replicator) issue(ops []*crdt.Op) {
 	if len(ops) > 0 {
 		r.issuedAt = r.nowNs
 	}
-	if len(r.sortedLinks) == 0 {
-		return
-	}
 	for _, op := range ops {
-		r.broadcast(nil, op)
+		if len(r.sortedLinks) > 0 {
+			r.broadcast(nil, op)
+		} else if r.isFirstOp(op) {
+			r.ring.push(r.nowNs, op)
+		}
 	}
 	r.wakeReady() // control messages may be pending too
 }
@@ -343,9 +346,10 @@ func (r *Replicator) LinkDown(peer PeerID) {
 	r.wants = slices.DeleteFunc(r.wants, func(w want) bool { return w.link == l })
 	r.tree.removeLink(l)
 	r.ackLinkDown(l)
+	r.chooseWitnesses()
 	r.expediteWants()
 	r.chargeBudget()
-	if len(r.sortedLinks) == 0 {
+	if len(r.sortedLinks) == 0 && r.join.matched {
 		r.ring.reset()
 	}
 }
@@ -365,6 +369,7 @@ func (r *Replicator) SetRole(peer PeerID, role Role) {
 	l.role, l.since, l.skipsPositions = role, r.nowNs, false
 	r.tree.resetLink(l) // both sides relearn the broadcast trees on this link
 	r.expediteWants()
+	r.chooseWitnesses()
 	if role == RoleQuiet {
 		l.have.Flush()                 // so that the peer can request the last ops
 		l.control.Raise(outbox.Behind) // tell the peer that this side has stopped pushing ops, or it would keep waiting for them

@@ -34,7 +34,7 @@ func (r *Replicator) nextSummary(l *link) int64 {
 }
 
 // tickSummaries schedules the periodic summaries: every summaryEvery while the replica
-// changes or differs from the peer, and about every Limits.SummaryIdle otherwise.
+// differs from the peer, or changes in a full mesh, and about every Limits.SummaryIdle otherwise.
 func (r *Replicator) tickSummaries() {
 	if len(r.sortedLinks) == 0 {
 		return
@@ -49,7 +49,7 @@ func (r *Replicator) tickSummaries() {
 		if !taken {
 			current, taken = r.root(), true
 		}
-		if now >= l.summaries.WantedAt(current) {
+		if now >= l.summaries.WantedAt(current, r.modeOf(l)) {
 			l.summaries.Send()
 		}
 	}
@@ -59,9 +59,9 @@ func (r *Replicator) tickSummaries() {
 func (r *Replicator) sendSummary(l *link) {
 	s := summaryMessage{
 		root: r.root(), cut: r.lastCut(), wallMs: uint64(r.wallNs / int64(time.Millisecond)),
-		joining: r.join.joining, stale: r.join.stale, unverified: r.join.unverified,
+		joining: r.join.joining, stale: r.join.stale, unverified: r.join.unverified, mode: r.modeOf(l),
 	}
-	s.ask = l.summaries.Sent(r.nowNs, s.root, r.nextIdleSummary(l))
+	s.ask = l.summaries.Sent(r.nowNs, s.root, s.mode, r.nextIdleSummary(l))
 	appendSummary(r.enc, s)
 	r.stats.SummariesSent++
 }
@@ -117,8 +117,10 @@ func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 	l.standing = standingOf(s)
 	l.skew.Update(r.nowNs, s.wallMs, r.wallNs, l.rtt)
 	l.rounds.Checked(r.nowNs)
-	receipt := l.summaries.Receive(r.nowNs, s.root, r.root(), int64(r.cfg.Limits.SummaryIdle))
+	unheard := r.nowNs - l.summaries.HeardAt()
+	receipt := l.summaries.Receive(r.nowNs, s.root, r.root(), s.mode, int64(r.cfg.Limits.SummaryIdle))
 	first := receipt.First
+	r.chooseWitnesses()
 	if receipt.InSync {
 		r.join.matched = true
 		r.markConverged(l)
@@ -126,6 +128,7 @@ func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 			l.summaries.Send()
 		}
 		l.rounds.Equal()
+		l.have.Clear()
 		if receipt.Redundant {
 			l.summaries.PostponeIdle(r.nextIdleSummary(l))
 		}
@@ -134,9 +137,11 @@ func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 	if s.ask && !l.initiator { // the peer wants a fresh summary before it starts a round
 		l.summaries.Send()
 	}
-	awaitsCurrentPeer := r.join.stale && r.join.received < standingCurrent
+	if first {
+		r.pushFirstOps(l)
+	}
 	threshold := unequalQuiet
-	if !first {
+	if !first || r.hasOtherPaths(l) {
 		clock, data := r.compareCuts(s)
 		switch {
 		case clock && data:
@@ -151,24 +156,31 @@ func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 		}
 	}
 	r.stats.SummariesUnequal++
-	r.summaryDiffers(l, s.root)
+	r.summaryDiffers(l, s.root, unheard)
 	l.summaries.Mismatch()
 	if l.round != nil {
 		return
 	}
 	switch {
 	case s.ask && l.initiator:
-		l.rounds.Cancel(rounds.Start) // the empty peer has chosen us as its source, so stop waiting and start now
+		l.rounds.Cancel(rounds.Start) // the peer has chosen us as its source, so stop waiting and start now
 		r.requestRound(l, rounds.Peer, 0)
-	case first && l.summaries.PeerEmpty() && r.replica.Cells().Len() > 0: // wait, because the empty peer may choose to copy its data from another node
+	case first && r.peerChoosesSource(l):
 		r.requestRound(l, rounds.Start, bootstrapGrace)
-	case first && (l.initiator || r.canBootstrapFrom(l)):
+	case first && (l.initiator || r.isSource(l)):
 		r.requestRound(l, rounds.Start, 0)
 	case first: // the peer sees the same mismatch and will start the round
 		r.requestRound(l, rounds.Start, r.cfg.Limits.SummaryEvery)
-	case awaitsCurrentPeer && !wasCurrent && l.standing >= standingCurrent: // the peer has just caught up, and this replica is waiting for such a peer
+	case !wasCurrent && r.canCatchUpFrom(l): // the peer has just caught up, and this replica is waiting for such a peer
 		r.requestRound(l, rounds.Start, 0)
 	case l.summaries.Unequal() >= threshold && l.rounds.Cooled(r.nowNs):
 		r.requestRound(l, rounds.Summary, 0)
 	}
+}
+
+// hasOtherPaths reports whether both ends of l are probably getting the recent writes from
+// other neighbors, so that these writes are no reason for a round.
+func (r *Replicator) hasOtherPaths(l *link) bool {
+	isCurrent := !r.join.joining && !r.join.stale && !r.join.unverified
+	return isCurrent && r.witnesses == witnesses && l.standing == standingVerified
 }

@@ -55,6 +55,9 @@ func (a *Announcements) Remove(dots crdt.Dots) {
 	}
 }
 
+// Clear empties the batch, because the peer has everything.
+func (a *Announcements) Clear() { a.batch, a.flushed = a.batch[:0], false }
+
 // ExtractWriters removes and returns the batch's dots of those writers that occur in dots.
 func (a *Announcements) ExtractWriters(dots crdt.Dots) crdt.Dots {
 	var found []crdt.Span
@@ -89,7 +92,7 @@ func (a *Announcements) Pending() bool { return a.flushed || len(a.large) > 0 }
 func (a *Announcements) Take() (batch, large crdt.Dots) {
 	if a.flushed {
 		batch = dotset.Of(a.batch)
-		a.batch, a.flushed = a.batch[:0], false
+		a.Clear()
 	}
 	if len(a.large) > 0 {
 		large = dotset.Of(a.large)

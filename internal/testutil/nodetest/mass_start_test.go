@@ -5,8 +5,6 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -62,9 +60,9 @@ func TestMassStartAndRestart(t *testing.T) {
 		})
 		awaitPassing(size)
 		nodetest.Settle(5 * time.Second)
-		links := perNode(t, all, "meshkv_links_made_total")
+		links := sampleOf(all).sum("meshkv_links_made_total")
 		t.Logf("start: a strong keyspace after %v; per node: %.1f links, %.0f frames, %.0f kB", founded, links,
-			perNode(t, all, "meshkv_keyspace_sent_frames_total"), float64(c.Net.Sent())/1e3/float64(size))
+			sampleOf(all).sum("meshkv_keyspace_sent_frames_total"), float64(c.Net.Sent())/1e3/float64(size))
 
 		nodetest.Settle(25 * time.Second) // until the nodes have warmed up and saved their members
 		crashed := all[size-crashes:]
@@ -77,7 +75,7 @@ func TestMassStartAndRestart(t *testing.T) {
 			m.Start()
 		}
 		took := awaitPassing(size)
-		links = perNode(t, crashed, "meshkv_links_made_total")
+		links = sampleOf(crashed).sum("meshkv_links_made_total")
 		t.Logf("restart: passing after %v; %.1f links per restarted node", took, links)
 		if others := float64(size - crashes); links >= others {
 			t.Errorf("a restarted node opened %.1f links, as if it had dialed all %.0f live members", links, others)
@@ -94,14 +92,3 @@ func passing(m *nodetest.Machine) int {
 	return len(r.Instances)
 }
 
-// perNode returns the mean over the machines of a metric's sum over all labels.
-func perNode(t *testing.T, machines []*nodetest.Machine, metric string) (mean float64) {
-	for _, m := range machines {
-		for line := range strings.Lines(string(must(m.Node.Inspect(t.Context(), client.InspectMetrics)))) {
-			if strings.HasPrefix(line, metric+" ") || strings.HasPrefix(line, metric+"{") {
-				mean += must(strconv.ParseFloat(strings.Fields(line)[1], 64)) / float64(len(machines))
-			}
-		}
-	}
-	return mean
-}

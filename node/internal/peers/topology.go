@@ -75,18 +75,16 @@ func (t *Topology) Members(keyspace string) []string {
 	return s.keyspaces[keyspace].members
 }
 
-// settleTime is how long after a change of members all nodes are expected to have the same topology.
-const settleTime = 2 * maxDebounce
-
 // Children returns the neighbors to which this node forwards the first ops of a writer. The result
-// ok is false if other nodes are likely to compute another tree. It implements keyspace.Env.Children.
+// ok is false if this node's links do not match the tree. While members change, nodes may compute different
+// trees, and those that are left out request the ops. It implements keyspace.Env.Children.
 func (t *Topology) Children(keyspace string, writer crdt.Inc) (names []string, ok bool) {
 	s := t.current.Load()
 	n, own := s.keyspaces[keyspace]
 	if !own {
 		n = s.cluster
 	}
-	if n.trees == nil || len(s.substitutes)+len(s.interim) > 0 || time.Since(n.since) < settleTime {
+	if n.trees == nil || len(s.substitutes)+len(s.interim) > 0 {
 		return nil, false
 	}
 	for _, m := range s.view.Monitored {

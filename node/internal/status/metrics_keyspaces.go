@@ -93,7 +93,7 @@ func keyspaceMeasures() (all []keyspaceMeasure) {
 	detail(counter, "other_zones_sent_ops_total", "Write operations (ops) sent to nodes in other zones.", func(s *keyspaceSample) float64 { return float64(s.stats.OpsSentFar) })
 	detail(counter, "other_zones_sent_bytes_total", "Bytes of replication messages sent to nodes in other zones, excluding TCP and TLS headers.", func(s *keyspaceSample) float64 { return float64(s.stats.BytesSentFar) })
 	detail(counter, "keyspace_received_bytes_total", "Bytes received from peers to replicate the keyspace.", func(s *keyspaceSample) float64 { return float64(s.stats.BytesReceived) })
-	detail(counter, "beacons_received_total", "Beacons received. A beacon is a timestamp that a writer sends periodically to measure replication lag.", func(s *keyspaceSample) float64 { return float64(s.stats.BeaconsReceived) })
+	detail(counter, "beacons_received_total", "Beacons received. A beacon is a timestamp that a writer sends periodically to measure replication lag, except in a sparse topology.", func(s *keyspaceSample) float64 { return float64(s.stats.BeaconsReceived) })
 
 	add(gauge, "queued_ops", "Write operations (ops) waiting to be sent to peers, summed over all links.", func(s *keyspaceSample) float64 { return float64(s.stats.QueuedOps) })
 	add(gauge, "queued_bytes", "Bytes waiting to be sent, over all links.", func(s *keyspaceSample) float64 { return float64(s.stats.QueuedBytes) })

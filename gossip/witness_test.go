@@ -1,0 +1,52 @@
+package gossip
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/crdt"
+)
+
+// A node in the middle of a star misses a write that all its neighbors have.
+func TestWitnessesRepairMissedWrite(t *testing.T) {
+	for name, disable := range map[string]func(r *Replicator, witness PeerID){
+		"both work":          nil,
+		"links are lost":     (*Replicator).LinkDown,
+		"links hang":         func(r *Replicator, witness PeerID) { r.SetStalled(witness, true) },
+		"no longer neighbor": func(r *Replicator, witness PeerID) { r.SetRole(witness, RoleQuiet) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			middle := newReplicator("m", 1, Limits{})
+			all := []*Replicator{middle}
+			for i := range 6 {
+				r := newReplicator(PeerID(fmt.Sprint("n", i)), crdt.Inc(2+i), Limits{})
+				r.LinkUp(start, "m", RoleTree)
+				middle.LinkUp(start, r.cfg.Self, RoleTree)
+				all = append(all, r)
+			}
+			now := run(t, start, 3*time.Second, all...)
+			op := newWriter(99).put(t, "k", "")
+			for _, r := range all[1:] {
+				r.tree.touch(99).set(r.links["m"], 0, pruned)
+				r.LinkUp(now, "writer", RoleQuiet)
+				mustStep(t, r, now, "writer", encoded(op))
+			}
+			isWitness := func(r *Replicator) bool { return r != middle && middle.links[r.cfg.Self].witness }
+			if disable != nil {
+				others := slices.DeleteFunc(slices.Clone(all), isWitness)
+				for _, r := range all {
+					if !slices.Contains(others, r) {
+						disable(middle, r.cfg.Self)
+					}
+				}
+				all = others
+			}
+			run(t, now, 400*time.Millisecond, all...)
+			if announced := middle.Stats().IHavesReceived; !live(middle, op.Dot) || announced != witnesses {
+				t.Errorf("the write has arrived: %v, after %d announcements", live(middle, op.Dot), announced)
+			}
+		})
+	}
+}
