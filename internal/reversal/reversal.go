@@ -23,7 +23,7 @@ type Profile [2][]step
 // A step assigns n to the positions from the end of the previous step up to end.
 type step struct{ end, n uint64 }
 
-// forgotten is the number of the lowest positions of a profile that had too many steps.
+// forgotten is the number of the lowest positions of a profile, if their details are lost.
 const forgotten = math.MaxUint64
 
 // maxSteps limits each half of a profile.
@@ -107,14 +107,10 @@ func (p Profile) Limited() Profile {
 	return p
 }
 
-// Floor returns the lowest positions that are not forgotten.
-func (p Profile) Floor() (floor Totals) {
-	for i, steps := range p {
-		if len(steps) > 0 && steps[0].n == forgotten {
-			floor[i] = steps[0].end
-		}
-	}
-	return floor
+// Forget returns p without the details of the positions below end. A forgotten position stays forgotten
+// in all results, and adds nothing to [Profile.Lacks].
+func (p Profile) Forget(end Totals) Profile {
+	return Max(p, Profile{appendStep(nil, step{end[0], forgotten}), appendStep(nil, step{end[1], forgotten})})
 }
 
 // Max returns the higher number of each position.

@@ -167,9 +167,9 @@ func (a *app) notePlan(p transfer.Plan) {
 		fmt.Fprintf(a.stderr, "meshkv: the history lacks the changes %s\n", display.Gap(gap))
 	}
 	a.noteUnreachable(p.Unreachable)
-	if p.UnmarkedAdds && len(p.Unreachable) > 0 {
+	if p.CorrectsCounters && len(p.Unreachable) > 0 {
 		fmt.Fprintln(a.stderr, "meshkv: warning: if those nodes are running, revert these counters on one side only, or wait until they are reachable; "+
-			"the plan reverts too many separate adds to combine it with a different undo on the other side")
+			"repairs on both sides can cancel each other if one of them reverts a reset, or keeps later adds")
 	}
 }
 

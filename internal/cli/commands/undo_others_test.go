@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
@@ -72,35 +70,6 @@ func TestDifferentUndosOnBothSidesOfPartition(t *testing.T) {
 		bed.cluster.Net.Heal()
 		nodetest.AwaitConverged(t, "ks", all...)
 		other.expect("counter get ks/n", codeOK, "^101\n$")
-	})
-}
-
-func TestMergeOfManyAddsWarnsDuringPartition(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 2})[0]}
-		s.do("counter add ks/n 1")
-		bed.cutOff("a2", "a1")
-		nodetest.Settle(10 * time.Second)
-		ks, err := s.m.Node.Lookup("ks")
-		if err != nil {
-			t.Fatal(err)
-		}
-		merge := "undo ks --merge --dry-run --client bad --since " + pause()
-		for _, adds := range []int{1, 150} {
-			for range adds {
-				for _, name := range []string{"bad", "good"} {
-					ctx := author.With(t.Context(), author.Author{Node: "a1", Client: name})
-					if _, err := ks.Update(ctx, []client.Change{{Verb: client.VerbCounterAdd, Key: "n", N: 1}}, nil); err != nil {
-						t.Fatal(err)
-					}
-				}
-			}
-			pause()
-			out := s.expect(merge, codeOK, "1 would be put").stderr
-			if warns := strings.Contains(out, "on one side only"); warns != (adds > 1) {
-				t.Errorf("after %d adds:\n%s", adds, out)
-			}
-		}
 	})
 }
 

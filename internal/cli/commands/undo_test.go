@@ -355,6 +355,23 @@ func TestUndoWhileWriterIsUnreachable(t *testing.T) {
 	})
 }
 
+func TestUndoOfCounterWarnsDuringPartition(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 2})[0]}
+		s.do("counter add ks/n 1", "put ks/k good")
+		since := " --dry-run --since " + pause()
+		s.do("counter add ks/n 10", "put ks/k bad")
+		const warning = "on one side only"
+		connected := s.expect("undo ks/n"+since, codeOK, "1 would be put").stderr
+		bed.cutOff("a2", "a1")
+		nodetest.Settle(10 * time.Second)
+		s.expect("undo ks/n"+since, codeOK, warning)
+		if out := connected + s.expect("undo ks/k"+since, codeOK, "unreachable: a2").stderr; strings.Contains(out, warning) {
+			t.Errorf("got a needless warning:\n%s", out)
+		}
+	})
+}
+
 func TestUndoAcrossGap(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 1})

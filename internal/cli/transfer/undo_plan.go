@@ -40,7 +40,7 @@ type Plan struct {
 	Planned      time.Time `json:"-"` // when Node began the plan
 	OtherClients []string  `json:"-"` // see undo.Result
 
-	UnmarkedAdds bool `json:"-"` // see undo.Result
+	CorrectsCounters bool `json:"-"` // see undo.Result
 }
 
 // Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,
@@ -135,6 +135,6 @@ func (p *Plan) add(page client.Past) {
 	if len(p.OtherClients) == 0 {
 		p.OtherClients = page.Undo.OtherClients
 	}
-	p.UnmarkedAdds = p.UnmarkedAdds || page.Undo.UnmarkedAdds
+	p.CorrectsCounters = p.CorrectsCounters || page.Undo.CorrectsCounters
 	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(append(p.Unreachable, page.Undo.Unreachable...))))
 }

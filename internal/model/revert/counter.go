@@ -149,7 +149,7 @@ func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int6
 	if len(e.corrections) == 0 && after.Kind == 0 { // a counter with the value 0 needs a cell too
 		e.corrections[correctionOf(crdt.Dot{})] = crdt.Total{}
 	}
-	e.marks, e.forgets = after.marksFor(want)
+	e.marks = after.marksFor(want)
 	result := make(tally)
 	maps.Copy(result, after.tally)
 	fits := true

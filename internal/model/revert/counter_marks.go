@@ -34,10 +34,9 @@ func (v Value) counted() profiles {
 	return counted
 }
 
-// marksFor returns the marks of the corrections that turn v into want. It also reports whether they omit
-// some of the adds that the corrections revert.
-func (v Value) marksFor(want Value) (marks profiles, forgets bool) {
-	marks = make(profiles)
+// marksFor returns the marks of the corrections that turn v into want.
+func (v Value) marksFor(want Value) profiles {
+	marks := make(profiles)
 	for _, known := range []profiles{v.marks, want.marks} { // a delete or reset may have removed those of want
 		for id, m := range known {
 			marks[id] = reversal.Max(marks[id], m).Limited()
@@ -45,11 +44,20 @@ func (v Value) marksFor(want Value) (marks profiles, forgets bool) {
 	}
 	counted := want.counted()
 	for id, live := range v.live() {
-		floor := marks[id].Floor()
 		marks[id] = reversal.Keep(marks[id], live, counted[id]).Limited()
-		forgets = forgets || want.merged != nil && marks[id].Floor() != floor
 	}
-	return marks, forgets
+	for series, base := range v.baseline { // a reset keeps the amounts of corrections, but not their marks
+		marks.forget(series, base)
+	}
+	return marks
+}
+
+// forget makes the positions of a series below end unknown.
+func (p profiles) forget(series crdt.Dot, end crdt.Total) {
+	if !isCorrection(series) {
+		id := correctionOf(series)
+		p[id] = p[id].Forget(positionOf(end)).Limited()
+	}
 }
 
 // revert changes p, the positions that a merge keeps, to revert a span of mistakes.

@@ -165,7 +165,7 @@ func TestSidesRevertDifferentAdds(t *testing.T) {
 	})
 }
 
-// A merge of many separate adds is right by itself, and on both sides, but cannot mark them all.
+// A merge of many separate adds is right by itself, and on both sides, although it cannot mark them all.
 func TestMergeOfManySeparateAdds(t *testing.T) {
 	r, other := newReplica(t, 1), newReplica(t, 2)
 	for range 300 {
@@ -176,9 +176,57 @@ func TestMergeOfManySeparateAdds(t *testing.T) {
 	other.steps, other.nowMs = slices.Clone(r.steps), r.nowMs
 	r.merge, other.merge = true, true
 	other.undo()
-	p := r.undo()
+	r.undo()
 	r.receive(Unselected, other)
-	if r.String() != "counter 300" || !p.Edit.Unmarked() {
-		t.Errorf("got %s, unmarked: %v", r, p.Edit.Unmarked())
+	if r.String() != "counter 300" {
+		t.Errorf("got %s", r)
+	}
+}
+
+// undoLast reverts the newest changes of r.
+func (r *replica) undoLast(changes int) {
+	r.steps = r.steps[:changes]
+	for i := range r.steps {
+		r.steps[i].Choice = Selected
+	}
+	r.undo()
+}
+
+func TestCorrectionFromBeforeResetCountsOnce(t *testing.T) {
+	writer, a, b := newReplica(t, 1), newReplica(t, 2), newReplica(t, 3)
+	writer.do(Unselected, count(100), count(10))
+	writer.undoLast(1)
+	a.receive(Unselected, writer)
+	b.receive(Unselected, writer)
+	a.do(Unselected, reset)
+	writer.do(Unselected, count(7))
+	for _, r := range []*replica{a, b} {
+		r.receive(Unselected, writer)
+		r.undoLast(1)
+	}
+	a.receive(Unselected, b)
+	if a.String() != "counter 0" {
+		t.Errorf("got %s", a)
+	}
+}
+
+func TestUndoOfMergeThatPassedUndo(t *testing.T) {
+	writer, other := newReplica(t, 1), newReplica(t, 2)
+	writer.do(Unselected, count(100))
+	writer.do(Selected, count(20))
+	earlier := writer.steps
+	writer.do(Unselected, count(5))
+	writer.undoLast(1)
+	writer.steps[1].Choice = Unselected
+	writer.steps, writer.merge = append(writer.steps, earlier...), true
+	other.receive(Unselected, writer)
+	writer.undo()
+	other.receive(Unselected, writer)
+	other.undoLast(1)
+	writer.do(Unselected, count(3))
+	writer.undoLast(1)
+	writer.receive(Unselected, other)
+	if writer.String() != "counter 120" {
+		t.Errorf("got %s", writer)
 	}
 }

@@ -19,7 +19,6 @@ type Edit struct {
 
 	corrections tally    // the running totals that correct a counter
 	marks       profiles // what they have reverted
-	forgets     bool     // the marks omit some of the adds that e reverts
 	incremented bool     // they need a base; see crdt.Draft.Increment
 	setExpiry   bool
 	deadline    int64
@@ -181,9 +180,8 @@ func (e *Edit) growth() (growth int) {
 	return growth
 }
 
-// Unmarked reports whether e reverts too many separate adds of a counter to mark them all. A concurrent
-// repair that reverts other adds of the same writer may then cancel a part of e.
-func (e *Edit) Unmarked() bool { return e.forgets }
+// Corrects reports whether e writes a correction of a counter.
+func (e *Edit) Corrects() bool { return len(e.corrections) > 0 }
 
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.
 func (e *Edit) OnlyRewrites() bool { return len(e.corrections) == 0 && !e.setExpiry }

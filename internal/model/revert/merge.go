@@ -269,6 +269,11 @@ func (m *merger) plan(have Value, nowMs int64) Plan {
 	want := Value{Kind: crdt.KindCounter, Deadline: r.before.Deadline, tally: r.adds, marks: r.before.marks, merged: m.kept}
 	want.incremented = slices.ContainsFunc(m.newest, func(c *crdt.Cell) bool { return isCounter(c) && c.Annotation() })
 	want.tally.add(r.before.tally)
+	if m.ledger.dropped != 0 { // the amounts that earlier repairs have reverted move to another correction
+		for series, total := range have.tally {
+			want.merged.forget(series, sum(have.baseline[series], total))
+		}
+	}
 	var fits bool
 	want.Number, fits = want.tally.number()
 	if r.expireMs != 0 {

@@ -114,8 +114,8 @@ type Result struct {
 	// are written. RestoredMs is the Unix time of the newest one.
 	Restores   int
 	RestoredMs int64
-	// UnmarkedAdds is true if the plan reverts so many separate adds to a counter that only one side of a partition may do so.
-	UnmarkedAdds bool
+	// CorrectsCounters is true if the plan reverts adds to a counter, which only one side of a partition may do.
+	CorrectsCounters bool
 	// Client is the name under which the history records the writes.
 	Client string
 	// OtherClients names a few clients whose changes Request.Client excludes.

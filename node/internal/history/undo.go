@@ -225,7 +225,7 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	}
 	u.result.AtStart += r.atStart
 	if k.Action != "" {
-		u.result.UnmarkedAdds = u.result.UnmarkedAdds || k.Edit.Unmarked()
+		u.result.CorrectsCounters = u.result.CorrectsCounters || k.Edit.Corrects()
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
 	}
