@@ -197,6 +197,23 @@ func TestNewReplicasWaitOutLeasesOfClients(t *testing.T) {
 	})
 }
 
+// The replica that the seeds list late may have renewed leases until it was unlisted again.
+func TestNewReplicasWaitAgainAfterLateSeed(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		d := newDeployment(t, c)
+		d.configure = func(cfg *node.Config) { cfg.SelfHeal, cfg.HTTP = true, "127.0.0.1:7951" }
+		all := d.start("a", "b", "c")
+		nodetest.Settle(5 * time.Second)
+		silent := d.add("old")
+		nodetest.Settle(time.Minute)
+		d.unlist(silent)
+		nodetest.Settle(12 * time.Second)
+		requireWaiting(t, "has not created or found", all...)
+		nodetest.AwaitReady(t, all...)
+	})
+}
+
 func TestPairHealsWithItsData(t *testing.T) {
 	runHealingTest(t, true, func(h *healingTest) {
 		for _, m := range h.old[1:] {

@@ -37,6 +37,7 @@ type bootstrapGate struct {
 	newCA, fixedPort bool      // from ServerConfig
 	awaitsLeases     bool      // see candidates
 	leasesEnd        time.Time // zero until listCandidates has succeeded
+	answered         []string  // the seeds when they last allowed the bootstrap
 	lastBlocked      time.Time // when checkPeersAsked last returned an error
 }
 

@@ -16,9 +16,17 @@ import (
 // hold a lease of theirs, so servers that heal wait as long as for a lost quorum.
 func (g *bootstrapGate) candidates() (servers []string, err error) {
 	servers, err = g.listCandidates()
-	if err != nil || !g.awaitsLeases {
+	if !g.awaitsLeases {
 		return servers, err
 	}
+	listed := g.m.cfg.Mesh.SeedAddrs()
+	if err != nil {
+		if slices.ContainsFunc(listed, func(addr string) bool { return !slices.Contains(g.answered, addr) }) {
+			g.leasesEnd = time.Time{} // the seeds had omitted it, and it may still renew leases
+		}
+		return nil, err
+	}
+	g.answered = listed
 	if g.leasesEnd.IsZero() {
 		g.leasesEnd = time.Now().Add(healing.MinWait)
 		g.m.cfg.Logger.Info("found no earlier cluster; waiting for the leases that its clients may still hold before creating the first Raft group", "wait", healing.MinWait)
