@@ -180,9 +180,9 @@ func startEpoch(t *testing.T, m *nodetest.Machine, keyspace string) {
 func TestWinnersTokensRiseAboveThoseOfSecondBootstrap(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		lock := func(m *nodetest.Machine) (token uint64) {
+		lock := func(m *nodetest.Machine, keyspace string) (token uint64) {
 			t.Helper()
-			l, err := openStrong(t, m.Node, "locks").Lock(t.Context(), "job", nil)
+			l, err := openStrong(t, m.Node, keyspace).Lock(t.Context(), "job", nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -191,24 +191,26 @@ func TestWinnersTokensRiseAboveThoseOfSecondBootstrap(t *testing.T) {
 		}
 		winners := c.Form(nodetest.Shape{Servers: 3})
 		createOwned(t, winners[0], "winner", "locks", "other")
-		lock(winners[0])
+		for _, keyspace := range []string{"locks", "other", "other"} {
+			lock(winners[0], keyspace)
+		}
 		loser := c.Start(node.Config{Name: "n1", Server: true, BootstrapServers: []string{"n1"}})
 		createOwned(t, loser, "loser", "locks", "other")
+		lock(loser, "other")
 		var last uint64
 		for range 5 {
-			last = lock(loser)
+			last = lock(loser, "locks")
 		}
 		loser.Stop()
 		removeFromDisk(t, loser, "identity")
 		loser.Config.Join = []string{winners[0].JoinAddr(true)}
 		loser.Start()
 		nodetest.Settle(30 * time.Second)
-		if next := lock(winners[1]); next <= last {
+		if next := lock(winners[1], "locks"); next <= last {
 			t.Errorf("got the token %d after %d", next, last)
 		}
-		e, err := open(t, winners[1], "other").Get(t.Context(), "owner", nil)
-		if r, _ := open(t, winners[1], "other").Put(t.Context(), "owner", e.Value, nil); err != nil || r.Seq != e.Version.Seq+1 {
-			t.Errorf("in a keyspace without locks, revision %d follows %d: %v", r.Seq, e.Version.Seq, err)
+		if next := lock(winners[1], "other"); next != 3 {
+			t.Errorf("got the token %d in a keyspace whose tokens were higher anyway, want 3", next)
 		}
 	})
 }

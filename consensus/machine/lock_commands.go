@@ -279,6 +279,16 @@ func (v *View) Grants(yield func(name string, session LeaseID, delay uint64)) {
 	})
 }
 
+// LowestToken returns the lowest fencing token that a lock has now, or can get later. It scans all held locks.
+func (v *View) LowestToken() Token {
+	lowest := v.token + 1
+	v.held.Scan(func(c *claim) bool {
+		lowest = min(lowest, c.token)
+		return true
+	})
+	return lowest
+}
+
 // OldestToken returns the lowest fencing token of the locks that a session holds. It scans all held locks.
 func (v *View) OldestToken(session LeaseID) (token Token, holds bool) {
 	v.held.Scan(func(c *claim) bool {

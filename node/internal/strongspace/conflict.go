@@ -214,9 +214,6 @@ func (m *Manager) choose() (conflict bool) {
 	for _, server := range slices.Sorted(maps.Keys(claims)) {
 		if claim := claims[server]; claim != nil && claim.ID != "" && claim.ID != id {
 			conflict = true
-			for name, token := range claim.Tokens {
-				m.NoteToken(name, token)
-			}
 			if alive, _ := describe(server); alive || !heals {
 				c.ignored = append(c.ignored, server)
 			}

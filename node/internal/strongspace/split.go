@@ -95,6 +95,25 @@ func (m *Manager) issuedTokens(h *host.Host) map[string]uint64 {
 	return tokens
 }
 
+// noteLosersTokens records the tokens of fenced servers that this server's keyspaces do not
+// exceed yet. Raising a floor ends all locks, so lower tokens are no reason for it.
+func (m *Manager) noteLosersTokens(ctx context.Context) {
+	for _, claim := range m.claims() {
+		if claim == nil || claim.ID == m.PlacementID() {
+			continue
+		}
+		for name, token := range claim.Tokens {
+			r, _ := m.Replica(name)
+			if r == nil || uint64(r.View().LowestToken()) > token {
+				continue
+			}
+			if current, err := r.Read(ctx); err == nil && uint64(current.LowestToken()) <= token { // r may be behind
+				m.NoteToken(name, token)
+			}
+		}
+	}
+}
+
 // raiseFloors makes the fencing tokens of the chosen table exceed those of all others. It reports whether
 // it must be called again.
 func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
@@ -104,6 +123,7 @@ func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
 	defer cancel()
+	m.noteLosersTokens(ctx)
 	for name, floor := range m.ExceededFloors() {
 		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.SplitFloors {
 			return true
