@@ -319,7 +319,7 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 		}
 		return nil
 	}
-	learned := r.unseenDots(known.Clock)
+	learned, before := r.unseenDots(known.Clock), r.root()
 	slices.SortFunc(drops, crdt.Dot.Compare)
 	if r.mirror.origin != 0 {
 		r.concludeInOrder(known, drops)
@@ -329,6 +329,9 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 	}
 	r.announceLearned(l, learned)
 	r.processChanges()
+	if r.root() != before {
+		r.noteRepair()
+	}
 	l.rounds.Conclude(r.nowNs)
 	l.deletesHeld = false
 	r.noteMerged(l, round.peerStanding)

@@ -269,6 +269,9 @@ func (r *Replicator) broadcast(from *link, op *crdt.Op) {
 	bytes := outbox.OpBytes(op)
 	large := bytes > r.cfg.Limits.LargeBytes
 	children, planned := r.plannedChildren(op)
+	if from != nil && from.role == RoleQuiet { // the op has bypassed the tree, in which this node may be a leaf
+		planned = false
+	}
 	for _, l := range r.sortedLinks {
 		l.summaries.NoteOp(r.nowNs)
 		switch {

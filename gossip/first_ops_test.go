@@ -3,6 +3,8 @@ package gossip
 import (
 	"testing"
 	"time"
+
+	"github.com/meshkv/meshkv/crdt"
 )
 
 func TestFirstOpsNeedNoRoundBeyondFirstPeer(t *testing.T) {
@@ -45,5 +47,20 @@ func TestStaleReplicaCatchesUpFromOnePeer(t *testing.T) {
 		if s := stale.Stats(); s.SessionsOpened+s.SessionsAccepted != 1 {
 			t.Errorf("%s has opened %d rounds and accepted %d, want one in all", name, s.SessionsOpened, s.SessionsAccepted)
 		}
+	}
+}
+
+func TestOpFromOutsideTheTreeCrossesEveryLink(t *testing.T) {
+	leaf, other := newReplicator("a", 1, Limits{}), newReplicator("b", 2, Limits{})
+	leaf.cfg.Plan = planFunc(func(crdt.Inc) ([]string, bool) { return nil, true })
+	leaf.LinkUp(start, "b", RoleTree)
+	other.LinkUp(start, "a", RoleTree)
+	pump(t, start, leaf, other)
+	leaf.LinkUp(start, "writer", RoleQuiet)
+	op := newWriter(9).put(t, "k", "")
+	mustStep(t, leaf, start, "writer", encoded(op))
+	pump(t, start, leaf, other)
+	if !live(other, op.Dot) {
+		t.Error("the op was not pushed")
 	}
 }

@@ -71,7 +71,7 @@ func (r *Replicator) handleKnownPosition(from *link, p Position) {
 	m := &r.mirror
 	switch {
 	case from.role != RoleTree || !from.asksForPositions:
-	case p != m.newest: // a request, which may lack only the last position
+	case m.newest.newer(p): // a request, which may lack only the last position
 		from.skipsPositions = false
 		r.sendPosition(from)
 	case r.nowNs-m.newestAt < maxDuplicateDelay: // otherwise the peer waits for a position, as this node does

@@ -252,8 +252,9 @@ func (r *Replicator) CloseInc(inc crdt.Inc) (changed bool) {
 	r.markChanges()
 	changed = r.replica.Close(inc)
 	r.processChanges()
-	if inc == r.replica.Inc() {
+	if inc == r.replica.Inc() { // every node notices by itself when another process ends
 		r.mustRenew = true
+		r.noteRepair()
 	}
 	return changed
 }

@@ -25,7 +25,6 @@ type Pace interface {
 func (r *Replicator) SetStalled(peer PeerID, stalled bool) {
 	if l := r.links[peer]; l != nil {
 		l.stalled = stalled
-		r.chooseWitnesses()
 	}
 }
 

@@ -55,6 +55,13 @@ func (r *Replicator) tickSummaries() {
 	}
 }
 
+// noteRepair follows a change that is no op, and that the neighbors may therefore lack too.
+func (r *Replicator) noteRepair() {
+	for _, l := range r.sortedLinks {
+		l.summaries.NoteRepair()
+	}
+}
+
 // sendSummary appends this replica's summary to the current frame for l.
 func (r *Replicator) sendSummary(l *link) {
 	s := summaryMessage{
@@ -182,5 +189,5 @@ func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 // other neighbors, so that these writes are no reason for a round.
 func (r *Replicator) hasOtherPaths(l *link) bool {
 	isCurrent := !r.join.joining && !r.join.stale && !r.join.unverified
-	return isCurrent && r.witnesses == witnesses && l.standing == standingVerified
+	return isCurrent && r.isWitnessed(l) && l.standing == standingVerified
 }

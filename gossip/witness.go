@@ -27,7 +27,7 @@ func (r *Replicator) chooseWitnesses() {
 	for ; r.witnesses < witnesses; r.witnesses++ {
 		var chosen *link
 		for _, l := range r.sortedLinks {
-			if !l.witness && l.mayWitness() && (chosen == nil || l.mine < chosen.mine) { // a random choice
+			if !l.witness && l.mayWitness() && (chosen == nil || l.mine < chosen.mine) {
 				chosen = l
 			}
 		}
@@ -43,7 +43,13 @@ func (r *Replicator) chooseWitnesses() {
 }
 
 func (l *link) mayWitness() bool {
-	return l.role == RoleTree && !l.stalled && l.summaries.Heard() && l.summaries.PeerMode()&summary.NoNeighbor == 0
+	return l.role == RoleTree && l.summaries.Heard() && l.standing > standingJoining && l.summaries.PeerMode()&summary.NoNeighbor == 0
+}
+
+// isWitnessed reports whether the witnesses would announce the writes that l could carry. They are no
+// substitute for a link to another zone, or within a full mesh.
+func (r *Replicator) isWitnessed(l *link) bool {
+	return r.witnesses == witnesses && (l.role == RoleTree || l.role == RoleQuiet)
 }
 
 // modeOf returns what the next summary on l tells the peer about the link.
@@ -52,7 +58,7 @@ func (r *Replicator) modeOf(l *link) (mode summary.Mode) {
 		mode |= summary.NoNeighbor
 	}
 	catchesUp := r.join.joining || r.join.stale
-	if r.witnesses < witnesses || catchesUp || l.role != RoleTree && l.role != RoleQuiet {
+	if catchesUp || !r.isWitnessed(l) {
 		return mode
 	}
 	if !l.witness {

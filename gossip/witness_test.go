@@ -14,7 +14,6 @@ func TestWitnessesRepairMissedWrite(t *testing.T) {
 	for name, disable := range map[string]func(r *Replicator, witness PeerID){
 		"both work":          nil,
 		"links are lost":     (*Replicator).LinkDown,
-		"links hang":         func(r *Replicator, witness PeerID) { r.SetStalled(witness, true) },
 		"no longer neighbor": func(r *Replicator, witness PeerID) { r.SetRole(witness, RoleQuiet) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -73,6 +73,9 @@ func (x *Exchange) NoteOp(now int64) {
 	x.ops++
 }
 
+// NoteRepair records a change that the peer may not get by itself, so the next summary must not be lazy.
+func (x *Exchange) NoteRepair() { x.ops = maxLazyOps }
+
 // Earliest returns the first time at which a periodic summary may be sent, given the least time since the
 // previous summary, and since the first op that has followed it.
 func (x *Exchange) Earliest(afterSummary, afterOp int64) int64 {
@@ -104,6 +107,9 @@ func (x *Exchange) Receive(now int64, theirs, ours reconcile.Root, mode Mode, id
 	repeated := !first && theirs == x.heardRoot && now-x.heardAt < idle/2
 	x.heard, x.heardAt, x.heardRoot = true, now, ours
 	x.peerCells = int(min(theirs.Data.Count, math.MaxInt32))
+	if theirs == ours && x.peerMode&^mode&LazySummaries != 0 { // the peer has seen a mismatch, and awaits a summary
+		x.due = true
+	}
 	x.inSync, x.peerMode = theirs == ours, mode
 	if x.inSync && mode&LazySummaries != 0 { // the peer's summary does for both sides
 		x.sentRoot, x.ops = ours, 0

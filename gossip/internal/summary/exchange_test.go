@@ -48,3 +48,14 @@ func TestLazySummariesWaitForManyOps(t *testing.T) {
 		t.Errorf("after %+v, the same mode is wanted at %d, and another at %d", got, same, other)
 	}
 }
+
+// The peer has compared its root with an outdated summary, which has crossed its own.
+func TestCrossingSummariesGetAnswer(t *testing.T) {
+	var x Exchange
+	x.Sent(1, rootOf(1), LazySummaries, idle)
+	x.Receive(2, rootOf(2), rootOf(2), LazySummaries, idle)
+	x.Receive(3, rootOf(2), rootOf(2), 0, idle)
+	if !x.Pending() {
+		t.Error("the peer gets no summary")
+	}
+}
