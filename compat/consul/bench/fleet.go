@@ -32,10 +32,20 @@ type fleetRun struct {
 	figures           []figure
 }
 
-// fleet starts a large cluster, takes it through its daily events, and stops it.
-func fleet(p testbed.Product) ([]figure, error) {
+// compareFleets runs the fleet benchmark, also on the binary of the flag -base.
+func compareFleets() error {
+	var others []contender
+	if *base != "" {
+		others = append(others, contender{"base", func() ([]figure, error) { return fleet(testbed.Meshkv, *base) }})
+	}
+	return compare(func(p testbed.Product) ([]figure, error) { return fleet(p, "") }, others...)
+}
+
+// fleet starts a large cluster, takes it through its daily events, and stops it. binary is empty
+// unless the product is another version of meshkv.
+func fleet(p testbed.Product, binary string) ([]figure, error) {
 	start := time.Now()
-	c, err := testbed.Start(p, testbed.Shape{Servers: 3, Agents: *fleetSize - 3})
+	c, err := testbed.Start(p, testbed.Shape{Servers: 3, Agents: *fleetSize - 3, Secured: *secured, Binary: binary})
 	if err != nil {
 		return nil, err
 	}

@@ -29,6 +29,8 @@ var (
 	window    = flag.Duration("time", 2*time.Second, "length of one measurement; scale measures CPU time for 8 times as long, and fleet for 10 times")
 	services  = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
 	fleetSize = flag.Int("agents", 100, "agents of the fleet benchmark, including three servers")
+	base      = flag.String("base", "", "absolute path of another meshkv binary, such as a release, that fleet runs too")
+	secured   = flag.Bool("secured", false, "run meshkv with TLS and access tokens in the fleet benchmark")
 	picture   = flag.String("svg", "", "file in which outage draws its result")
 )
 
@@ -50,7 +52,7 @@ func main() {
 		"latency": func() error { return compare(onFiveNodes(latency)) },
 		"scale":   func() error { return compare(onFiveNodes(scale)) },
 		"dns":     func() error { return compare(onFiveNodes(dnsRate)) },
-		"fleet":   func() error { return compare(fleet) },
+		"fleet":   compareFleets,
 		"outage":  func() error { return outage(*picture) },
 	}[flag.Arg(0)]
 	fleetFits := *fleetSize >= writer+2 && *fleetSize <= 254 // the addresses of one /24
@@ -85,25 +87,42 @@ func onFiveNodes(b benchmark) func(testbed.Product) ([]figure, error) {
 	}
 }
 
-// compare runs the rounds of a benchmark, and prints the medians.
-func compare(round func(testbed.Product) ([]figure, error)) error {
-	products := []testbed.Product{testbed.Meshkv, testbed.Consul}
-	results := make([][][]figure, len(products)) // by product and round
+// A contender is one column of the results.
+type contender struct {
+	name  string
+	round func() ([]figure, error)
+}
+
+// compare runs a benchmark on meshkv, Consul and any others, and prints the medians.
+func compare(round func(testbed.Product) ([]figure, error), others ...contender) error {
+	all := append([]contender{
+		{"meshkv", func() ([]figure, error) { return round(testbed.Meshkv) }},
+		{"Consul", func() ([]figure, error) { return round(testbed.Consul) }},
+	}, others...)
+	results := make([][][]figure, len(all)) // by contender and round
 	for range *rounds {
-		for i, p := range products {
-			figures, err := round(p)
+		for i, c := range all {
+			figures, err := c.round()
 			if err != nil {
-				return fmt.Errorf("%s: %w", p, err)
+				return fmt.Errorf("%s: %w", c.name, err)
 			}
 			results[i] = append(results[i], figures)
 		}
 	}
 	w := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(w, "median of %d rounds\tmeshkv\tConsul\tmeshkv/Consul\n", *rounds)
-	for row, f := range results[0][0] {
-		ours, theirs := medianOf(results[0], row), medianOf(results[1], row)
-		fmt.Fprintf(w, "%s\t%.2f\t%.2f\t%.2f\n", f.name, ours, theirs, ours/theirs)
+	fmt.Fprintf(w, "median of %d rounds\tmeshkv", *rounds)
+	for _, c := range all[1:] {
+		fmt.Fprintf(w, "\t%s\tmeshkv/%[1]s", c.name)
 	}
+	for row, f := range results[0][0] {
+		ours := medianOf(results[0], row)
+		fmt.Fprintf(w, "\n%s\t%.2f", f.name, ours)
+		for _, figures := range results[1:] {
+			theirs := medianOf(figures, row)
+			fmt.Fprintf(w, "\t%.2f\t%.2f", theirs, ours/theirs)
+		}
+	}
+	fmt.Fprintln(w)
 	return w.Flush()
 }
 

@@ -7,6 +7,7 @@
 package suite
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -94,7 +95,7 @@ func NewServer(name, binary string, args ...string) *agents.Daemon {
 // NewCluster returns a meshkv cluster that Main kills at exit. The caller starts it.
 // NewCluster sets o.Binary and o.Parent.
 func NewCluster(o agents.Options) (*agents.Cluster, error) {
-	o.Binary, o.Parent = "meshkv", dir
+	o.Binary, o.Parent = cmp.Or(o.Binary, "meshkv"), dir
 	c, err := agents.New(context.Background(), o)
 	if err != nil {
 		return nil, err

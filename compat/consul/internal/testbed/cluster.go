@@ -47,6 +47,8 @@ type Shape struct {
 	DNSCache bool
 	// Secured starts a secured cluster of meshkv, and sets Cluster.Token.
 	Secured bool
+	// Binary is the path of another version of meshkv to run.
+	Binary string
 }
 
 // A Cluster is a set of running nodes, servers first.
@@ -105,7 +107,7 @@ func Start(p Product, shape Shape) (_ *Cluster, err error) {
 }
 
 func (c *Cluster) startMeshkv(shape Shape) error {
-	mesh, err := suite.NewCluster(agents.Options{Agents: len(c.Nodes), Servers: shape.Servers, Secured: shape.Secured})
+	mesh, err := suite.NewCluster(agents.Options{Binary: shape.Binary, Agents: len(c.Nodes), Servers: shape.Servers, Secured: shape.Secured})
 	if err != nil {
 		return err
 	}
