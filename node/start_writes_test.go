@@ -35,7 +35,7 @@ func TestRecordClosesThePreviousIncarnation(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {
 		n := started(t, network, Config{Name: "n", HTTP: "off"})
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute + 100*time.Millisecond) // between two ticks, which would update the view too
 		now, members := time.Now(), n.system.Members
 		previous, current := crdt.NewInc(now.UnixMilli()-1, 0), crdt.NewInc(now.UnixMilli(), 0)
 		peer := gossip.New(gossip.Config{Self: "peer"}, crdt.State{Inc: current, Cells: crdt.NewMapCells()}, nil)
