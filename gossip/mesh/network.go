@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"net/netip"
+
+	"github.com/meshkv/meshkv/internal/base/rawio"
 )
 
 // A Network opens the sockets of one node. Addresses are host:port. If ListenUDP returns
@@ -32,15 +34,25 @@ func awaitCPU(n Network) {
 	}
 }
 
-// systemNetwork is the operating system's network.
+// systemNetwork is the operating system's network. Most of its traffic is small messages to
+// a node that is otherwise asleep, so its sockets use package rawio.
 type systemNetwork struct{}
 
-func (systemNetwork) ListenTCP(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+func (systemNetwork) ListenTCP(addr string) (net.Listener, error) {
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return rawio.Listener(l), nil
+}
+
 func (systemNetwork) ListenUDP(addr string) (net.PacketConn, error) {
-	return net.ListenPacket("udp", addr)
+	conn, err := net.ListenPacket("udp", addr)
+	return rawio.PacketConn(conn), err
 }
 
 func (systemNetwork) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer
-	return d.DialContext(ctx, "tcp", addr)
+	conn, err := d.DialContext(ctx, "tcp", addr)
+	return rawio.Conn(conn), err
 }

@@ -2,14 +2,11 @@
 
 package nowait
 
-import "syscall"
+import "github.com/meshkv/meshkv/internal/base/rawio"
 
 const supported = true
 
 func write(fd uintptr, b []byte) int {
-	n, err := syscall.Write(int(fd), b)
-	if err != nil {
-		return 0
-	}
+	n, _ := rawio.Write(fd, b) // the caller's next blocking write reports the error
 	return n
 }

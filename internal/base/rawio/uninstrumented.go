@@ -1,0 +1,5 @@
+//go:build linux && !race && !msan && !asan
+
+package rawio
+
+const instrumented = false
