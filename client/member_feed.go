@@ -34,18 +34,27 @@ type memberFeed struct {
 // next implements memberSource.
 func (f *memberFeed) next(ctx context.Context) ([]Member, error) {
 	for {
-		if err := wait.Sleep(ctx, f.pause); err != nil {
-			return nil, err
-		}
-		switch members, err := f.fetch(ctx); {
-		case err != nil:
-			f.last, f.pause, f.polled = nil, memberPollInterval, Member{}
-			return nil, err
-		case len(members) > 0:
-			f.last = members
-			return members, nil
+		if members, err := f.poll(ctx); err != nil || len(members) > 0 {
+			return members, err
 		}
 	}
+}
+
+// poll makes one request, which blocks for up to op.MembersWait. It returns no members if it has
+// no new list.
+func (f *memberFeed) poll(ctx context.Context) ([]Member, error) {
+	if err := wait.Sleep(ctx, f.pause); err != nil {
+		return nil, err
+	}
+	members, err := f.fetch(ctx)
+	if err != nil {
+		f.last, f.pause, f.polled = nil, memberPollInterval, Member{}
+		return nil, err
+	}
+	if len(members) > 0 {
+		f.last = members
+	}
+	return members, nil
 }
 
 // includes implements memberSource.

@@ -5,17 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"time"
 
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/internal/model/participation"
 )
 
 // errNotTakingPart makes the Membership of a group stale.
 var errNotTakingPart = fmt.Errorf("%w: the node is joining its cluster, or is cut off", ErrJoining)
 
-// A memberList is one result of memberFeed.next.
+// A memberList is one result of memberFeed.poll.
 type memberList struct {
 	members []Member
 	err     error
@@ -30,12 +28,11 @@ type groupFeed struct {
 	cluster  Cluster
 	keyspace string
 
-	lists   chan memberList // from the node
+	// lists receives the result of every request to the node, even without a new list. That lets
+	// next retry after an error, and notice that keys has become stale, for which a Map has no signal.
+	lists   chan memberList
 	fetcher sync.WaitGroup
 	stop    context.CancelFunc
-	// recheck retries after an error, and notices that keys has become stale, for which a Map
-	// has no signal.
-	recheck *time.Ticker
 
 	latest    memberList
 	keys      *Map   // nil until the keyspace has been opened
@@ -47,12 +44,12 @@ type groupFeed struct {
 // newGroupFeed starts to fetch the node's member lists. The caller must close the feed.
 func newGroupFeed(ctx context.Context, c Cluster, keyspace string) *groupFeed {
 	ctx, stop := context.WithCancel(ctx)
-	g := &groupFeed{cluster: c, keyspace: keyspace, lists: make(chan memberList), stop: stop, recheck: time.NewTicker(op.MembersWait)}
+	g := &groupFeed{cluster: c, keyspace: keyspace, lists: make(chan memberList), stop: stop}
 	g.latest.err = errNotTakingPart
 	g.fetcher.Go(func() {
 		feed := memberFeed{cluster: c}
 		for ctx.Err() == nil {
-			members, err := feed.next(ctx)
+			members, err := feed.poll(ctx)
 			select {
 			case g.lists <- memberList{members, err}:
 			case <-ctx.Done():
@@ -64,7 +61,6 @@ func newGroupFeed(ctx context.Context, c Cluster, keyspace string) *groupFeed {
 
 func (g *groupFeed) close() {
 	g.stop()
-	g.recheck.Stop()
 	g.release()
 	g.fetcher.Wait()
 	if g.keys != nil {
@@ -82,9 +78,11 @@ func (g *groupFeed) next(ctx context.Context) ([]Member, error) {
 		keysChanged = g.keys.Changed()
 	}
 	select {
-	case g.latest = <-g.lists:
+	case list := <-g.lists:
+		if list.err != nil || len(list.members) > 0 {
+			g.latest = list
+		}
 	case <-keysChanged:
-	case <-g.recheck.C:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
