@@ -1,0 +1,6 @@
+//go:build !linux
+
+package agent
+
+// tuneProcs leaves GOMAXPROCS alone.
+func tuneProcs(func(string) (string, bool)) {}
