@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -53,6 +54,10 @@ const (
 	maxBuffered       = 4 << 10 // bytes that BufferFrame holds back
 	initialReadBuffer = 4 << 10 // initial read buffer size; grows to writeChunk on a busy link
 	maxQueuedPackets  = 64      // maximum tunneled packets queued per link; the queue holds as many again for other frames
+
+	// A write carries a ping that is due within LinkPing/pingLeadFraction, by default 10 ms. That covers
+	// timers that are set for the same instant, and fire in any order.
+	pingLeadFraction = 120
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -86,7 +91,8 @@ type Link struct {
 	wmu           iomutex.Mutex // protects the fields below and serializes writes to conn
 	wbuf          []byte        // frames that have not been written yet
 	writeDeadline slidingDeadline
-	finished      bool // Finish has been called
+	finished      bool      // Finish has been called
+	nextPing      time.Time // zero until run starts
 
 	// Pending control frames and requests. The method run handles them.
 	pongs                            chan [8]byte                // payload of the newest unanswered ping
@@ -291,8 +297,11 @@ func (l *Link) writeAny(kind byte, payload []byte) error {
 	return l.flush(payload[first:])
 }
 
-// flush writes l.wbuf, followed by rest. The caller holds l.wmu.
+// flush writes l.wbuf, followed by rest or by a ping that is due. The caller holds l.wmu.
 func (l *Link) flush(rest []byte) error {
+	if len(rest) == 0 {
+		l.bufferDuePing(time.Now())
+	}
 	b := l.wbuf
 	l.wbuf = b[:0]
 	if l.finished {
@@ -364,10 +373,12 @@ func (l *Link) enqueue(kind byte, payload []byte) bool {
 func (l *Link) run(ctx context.Context, dialBack func()) {
 	stop := context.AfterFunc(ctx, func() { l.close(ErrLinkClosed) }) // also interrupts a blocked write
 	defer stop()
-	next := time.NewTimer(l.untilPing(time.Now()))
-	defer next.Stop()
 	l.writeWanted()
-	l.ping()
+	l.wmu.Lock()
+	l.nextPing = time.Now()
+	l.wmu.Unlock()
+	next := time.NewTimer(l.ping())
+	defer next.Stop()
 	for {
 		select {
 		case <-l.done:
@@ -386,8 +397,8 @@ func (l *Link) run(ctx context.Context, dialBack func()) {
 		case <-l.dialBackRequested:
 			dialBack()
 		case <-next.C:
-			next.Reset(l.untilPing(time.Now()))
-			l.ping()
+			runtime.Gosched() // other periodic work is due now too, and its frames can carry the ping
+			next.Reset(l.ping())
 		}
 	}
 }
@@ -424,10 +435,29 @@ func (l *Link) writeWanted() {
 	l.writeAny(frameWant, yes[:])
 }
 
-func (l *Link) ping() {
+// ping sends the ping that is due, unless another write has carried it. It returns the time
+// until the next ping.
+func (l *Link) ping() time.Duration {
+	now := time.Now() // before the lock, so that the round trip includes the wait for a blocked write
+	l.wmu.Lock()
+	defer l.wmu.Unlock()
+	if l.bufferDuePing(now) {
+		l.flush(nil) // an error closes the link
+	}
+	return time.Until(l.nextPing)
+}
+
+// bufferDuePing adds a ping to l.wbuf if one is due or almost due, and reports whether it did.
+// The caller holds l.wmu.
+func (l *Link) bufferDuePing(now time.Time) bool {
+	if l.nextPing.IsZero() || l.nextPing.Sub(now) > l.timing.LinkPing/pingLeadFraction {
+		return false
+	}
+	l.nextPing = now.Add(l.untilPing(now))
 	var p [8]byte
-	binary.BigEndian.PutUint64(p[:], uint64(time.Since(l.created)))
-	l.writeAny(framePing, p[:])
+	binary.BigEndian.PutUint64(p[:], uint64(now.Sub(l.created)))
+	l.wbuf = append(appendFrameHead(l.wbuf, framePing, p[:]), p[:]...)
+	return true
 }
 
 func (l *Link) handlePong(pong []byte) {
