@@ -60,12 +60,13 @@ type orderedReplica struct {
 	contact atomic.Pointer[Contact]         // never nil
 	changed chan struct{}                   // capacity 1; signaled when data is replaced
 	failed  chan struct{}                   // capacity 1; signaled when the followed server fails
+	overdue *time.Timer                     // fires when the replica must ask for the leader; each confirmation postpones it
 }
 
 func startReplica(ctx context.Context, cfg *OrderedConfig, name, history string) *orderedReplica {
 	r := &orderedReplica{
 		cfg: cfg, name: name, history: history, log: cfg.Logger.With("keyspace", name),
-		changed: make(chan struct{}, 1), failed: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), failed: make(chan struct{}, 1), overdue: time.NewTimer(leaderCheckInterval),
 	}
 	r.contact.Store(&Contact{HasLeader: true})
 	ctx, cancel := context.WithCancel(ctx)
@@ -110,22 +111,20 @@ func (r *orderedReplica) run(ctx context.Context) {
 			r.cfg.Peers.Prefer(r.name, server)
 		}
 		r.record(ctx, asked, &info)
-		if r.awaitDoubt(ctx); ctx.Err() != nil {
+		if r.awaitLeaderCheck(ctx); ctx.Err() != nil {
 			return
 		}
 	}
 }
 
-// awaitDoubt blocks until the replica must ask for the leader again, because a poll has
+// awaitLeaderCheck blocks until the replica must ask for the leader again, because a poll has
 // failed or the leader's confirmation is overdue.
-func (r *orderedReplica) awaitDoubt(ctx context.Context) {
-	timer := time.NewTimer(pulse.Until(time.Now(), leaderCheckInterval))
-	defer timer.Stop()
+func (r *orderedReplica) awaitLeaderCheck(ctx context.Context) {
+	r.overdue.Reset(pulse.Until(time.Now(), leaderCheckInterval))
 	for {
 		select {
-		case <-timer.C:
-			if c := r.contact.Load(); c.polled && time.Since(c.CurrentAt) < confirmationTimeout {
-				timer.Reset(pulse.Until(time.Now(), pulse.Beat))
+		case <-r.overdue.C:
+			if r.postponeLeaderCheck() {
 				continue
 			}
 		case <-r.failed:
@@ -133,6 +132,19 @@ func (r *orderedReplica) awaitDoubt(ctx context.Context) {
 		}
 		return
 	}
+}
+
+// postponeLeaderCheck reports whether the leader's latest confirmation is still valid. If so, it sets
+// r.overdue to the first beat at which it is not, so the timer never fires while the leader answers.
+func (r *orderedReplica) postponeLeaderCheck() bool {
+	c, now := r.contact.Load(), time.Now()
+	left := confirmationTimeout - now.Sub(c.CurrentAt)
+	if !c.polled || left <= 0 {
+		return false
+	}
+	beat := now.Add(left + pulse.Beat - 1).Truncate(pulse.Beat)
+	r.overdue.Reset(beat.Sub(now))
+	return true
 }
 
 // chooseServer returns the server to follow, and that server's description of the
@@ -248,6 +260,7 @@ func (r *orderedReplica) step(ctx context.Context, server string, mayConfirm boo
 		// Count only the time at the server, because the reply may have been delayed.
 		blocked := time.Duration(poll.Wait-reply.Left) * time.Millisecond
 		r.contact.Store(&Contact{HasLeader: true, CurrentAt: asked.Add(blocked), polled: true})
+		r.postponeLeaderCheck()
 	}
 	return err != nil || reply.Known || len(reply.Changes) > 0, err
 }
