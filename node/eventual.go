@@ -161,7 +161,7 @@ func newEnv(n *Node, inc crdt.Inc, notices *incarnation.Notices) *keyspace.Env {
 		Doze:     keyspace.NewTickScheduler(tickInterval),
 		Waker:    n.links,
 		Linked:   n.links.LinkedTo,
-		Holders:  n.topology.Members,
+		Holders:  func(name string) []string { return holdersOf(name, n.topology) },
 		Children: n.topology.Children,
 		Members:  n.directory.Acknowledgers,
 		Level:    n.directory.KeyspaceLevel,
@@ -172,6 +172,17 @@ func newEnv(n *Node, inc crdt.Inc, notices *incarnation.Notices) *keyspace.Env {
 		Now:      n.cfg.Now,
 		Logger:   n.log,
 	}
+}
+
+// holdersOf implements keyspace.Env.Holders. The topology of a starting node lists only that node, which
+// would thus choose itself to delete the records of restarted members. Every member replicates the system
+// keyspaces, so they can fall back on the live incarnations, which the node learns earlier.
+func holdersOf(name string, topology *peers.Topology) []string {
+	names := topology.Members(name)
+	if holdings.IsSystem(name) && len(names) == 1 {
+		return nil
+	}
+	return names
 }
 
 // memberChanged passes a change of the member view to the components that react to it.
