@@ -208,7 +208,8 @@ func TestRosterRedialsFailed(t *testing.T) {
 }
 
 func TestRosterSeeds(t *testing.T) {
-	r := testRoster("m", 5, "127.0.0.1:9", "m.example:1", "b.example:1")
+	r := testRoster("m", 6, "127.0.0.1:9", "m.example:1", "b.example:1")
+	r.firstSeed.disabled = true
 	acts := r.tick(epoch, 9)
 	expect(t, "all at first", kinds(acts), []string{"seed 127.0.0.1:9", "seed m.example:1", "seed b.example:1"})
 	answer := func(i int, addr, name string) {

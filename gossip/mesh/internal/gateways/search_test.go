@@ -128,7 +128,7 @@ func TestGatewaysLastWhileAMemberIsBlocked(t *testing.T) {
 	f := newFixture(t, "x", "gw")
 	f.find("x")
 	if f.IsBlocked("x") {
-		t.Error("a member that nobody reaches is still blocked")
+		t.Error("a member that no candidate reaches is still blocked")
 	}
 	f.find("x", "gw")
 	f.expect("found", "gw")
