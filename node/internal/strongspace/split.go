@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/consensus/host"
+	"github.com/meshkv/meshkv/consensus/replica"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -103,15 +104,23 @@ func (m *Manager) noteLosersTokens(ctx context.Context) {
 			continue
 		}
 		for name, token := range claim.Tokens {
-			r, _ := m.Replica(name)
-			if r == nil || uint64(r.View().LowestToken()) > token {
-				continue
-			}
-			if current, err := r.Read(ctx); err == nil && uint64(current.LowestToken()) <= token { // r may be behind
+			if r, _ := m.Replica(name); r != nil && !exceeds(ctx, r, token) {
 				m.NoteToken(name, token)
 			}
 		}
 	}
+}
+
+// exceeds reports whether all locks of a keyspace are known to have a higher token. Without a quorum,
+// the local replica decides.
+func exceeds(ctx context.Context, r *replica.Replica, token uint64) bool {
+	if uint64(r.View().LowestToken()) > token {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	current, err := r.Read(ctx) // r may be behind
+	return err == nil && uint64(current.LowestToken()) > token
 }
 
 // raiseFloors makes the fencing tokens of the chosen table exceed those of all others. It reports whether
@@ -121,9 +130,9 @@ func (m *Manager) raiseFloors(ctx context.Context) (again bool) {
 	if h == nil {
 		return false
 	}
+	m.noteLosersTokens(ctx)
 	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
 	defer cancel()
-	m.noteLosersTokens(ctx)
 	for name, floor := range m.ExceededFloors() {
 		if m.choice.fenced.Load() || m.cfg.Directory.Level() < protocol.SplitFloors {
 			return true
