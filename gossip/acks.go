@@ -410,9 +410,9 @@ func (r *Replicator) ackClockChanges(incs []crdt.Inc) {
 	}
 }
 
-// ackLinkDown stops using l as the return link for acknowledgements.
-func (r *Replicator) ackLinkDown(l *link) {
-	for _, a := range r.acks.origins {
+// linkDown stops using l as the return link for acknowledgements.
+func (k *ackTracker) linkDown(l *link) {
+	for _, a := range k.origins {
 		if a.parent == l {
 			a.parent = nil
 		}
@@ -448,10 +448,10 @@ func (r *Replicator) tickAcks() {
 	})
 }
 
-// acksDue returns the next time at which tickAcks has work, or the argument due if that
+// nextDue returns the next time at which tickAcks has work, or the argument due if that
 // is earlier.
-func (r *Replicator) acksDue(due int64) int64 {
-	for _, a := range r.acks.origins {
+func (k *ackTracker) nextDue(due int64) int64 {
+	for _, a := range k.origins {
 		if a.awaited != 0 {
 			due = min(due, a.retryAt)
 		} else {

@@ -33,7 +33,7 @@ func TestGraftIsBounded(t *testing.T) {
 	for i := range 20 {
 		announce(t, b, "a", 9, uint64(1+i*8192), 4096)
 	}
-	if n, limit := b.wantSpans(), b.cfg.Limits.WantSpans; n > limit {
+	if n, limit := b.wants.spans(), b.cfg.Limits.WantSpans; n > limit {
 		t.Fatalf("%d spans are awaited, want at most %d", n, limit)
 	}
 	now := start.Add(50 * time.Millisecond)

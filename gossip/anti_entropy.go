@@ -157,7 +157,7 @@ func (r *Replicator) summaryStale(l *link) bool {
 func (r *Replicator) attachRound(l *link, round *syncRound) {
 	round.slots = r.slotsFor(l)
 	round.bootstrap = r.replica.Cells().Len() == 0
-	round.catchUp = r.canCatchUpFrom(l)
+	round.catchUp = r.join.canCatchUpFrom(l.standing)
 	round.bulk = r.lacksBulk(l)
 	round.core.ScaleWindow(l.windowScale())
 	round.paced = !round.bootstrap && !l.summaries.PeerEmpty()

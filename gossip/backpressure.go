@@ -1,8 +1,6 @@
 package gossip
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -27,11 +25,7 @@ func (r *Replicator) SetChoked(now time.Time, on bool) {
 	r.choked = on
 	// Peers do not send ops during backpressure, so give the announced ops more time to
 	// arrive.
-	for i := range r.wants {
-		w := &r.wants[i]
-		w.due = max(w.due, r.nowNs+r.graftDelay(w.link)*largeDelayFactor)
-	}
-	slices.SortStableFunc(r.wants, func(a, b want) int { return cmp.Compare(a.due, b.due) })
+	r.wants.reschedule(func(w *want) int64 { return max(w.due, r.nowNs+r.graftDelay(w.link)*largeDelayFactor) })
 	for _, l := range r.sortedLinks {
 		l.control.Raise(outbox.Choke)
 		r.wake(l)
@@ -49,7 +43,7 @@ func (r *Replicator) Choked() bool { return r.choked }
 func (r *Replicator) handleBehind(l *link) {
 	r.stats.BehindReceived++
 	l.epoch++ // stop relying on this peer to push any writer's ops
-	r.expediteWants()
+	r.wants.expedite(r.nowNs)
 	equal := l.summaries.InSync() && l.summaries.ComparedWith(r.root())
 	if l.initiator && !equal && !r.hasOtherPaths(l) {
 		r.requestRound(l, rounds.Behind, 0)

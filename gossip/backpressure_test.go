@@ -228,7 +228,8 @@ func TestLargeOpsHaveTheirLane(t *testing.T) {
 		if a.Stats().LargeSent > sent+1 {
 			t.Fatal("two large ops in a frame")
 		}
-		if sinceSmall++; queued == 0 || queuedSmall(a.links["b"]) < queued {
+		sinceSmall++
+		if queued == 0 || queuedSmall(a.links["b"]) < queued {
 			sinceSmall = 0
 		}
 		if sinceSmall > 1 {

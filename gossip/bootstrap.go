@@ -54,11 +54,8 @@ func (r *Replicator) canBootstrapFrom(l *link) bool {
 
 // isSource reports whether this replica should get what it lacks from one peer at a time, and the peer of
 // l qualifies. Rounds with several peers would all transfer the same cells.
-func (r *Replicator) isSource(l *link) bool { return r.canBootstrapFrom(l) || r.canCatchUpFrom(l) }
-
-// canCatchUpFrom reports whether this replica is stale, and a round on l would make it current.
-func (r *Replicator) canCatchUpFrom(l *link) bool {
-	return r.join.stale && r.join.received < standingCurrent && l.standing >= standingCurrent
+func (r *Replicator) isSource(l *link) bool {
+	return r.canBootstrapFrom(l) || r.join.canCatchUpFrom(l.standing)
 }
 
 // catchingUp reports whether a round that makes this replica current has started recently. A slow one

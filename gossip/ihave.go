@@ -1,9 +1,7 @@
 package gossip
 
 import (
-	"cmp"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -51,15 +49,6 @@ const (
 	// so that its total rate stays constant.
 	directShare = 3
 )
-
-// A want is a set of dots that a peer has announced and whose ops have not arrived yet.
-type want struct {
-	link      *link // link to the peer that announced the dots
-	dots      crdt.Dots
-	due       int64 // when to send a GRAFT; once the GRAFT is sent, when to stop waiting for the reply
-	requested bool
-	since     int64 // when the announcement arrived
-}
 
 // announceOp queues an IHAVE on l for the dots that op covers. A large op is announced
 // without batching, because it is pushed to few peers and the others depend on the
@@ -137,7 +126,7 @@ func (r *Replicator) handleIHave(l *link, dots crdt.Dots, large bool) {
 // to request those ops, in case they do not arrive on another link first.
 func (r *Replicator) expect(l *link, missing crdt.Dots, large bool) {
 	lim := &r.cfg.Limits
-	if len(r.wants) >= lim.WantEntries || len(missing) > lim.AnnounceSpans || r.wantSpans()+len(missing) > lim.WantSpans {
+	if len(r.wants) >= lim.WantEntries || len(missing) > lim.AnnounceSpans || r.wants.spans()+len(missing) > lim.WantSpans {
 		r.dropWant(l, missing)
 		return
 	}
@@ -150,26 +139,11 @@ func (r *Replicator) expect(l *link, missing crdt.Dots, large bool) {
 	}
 	urgent, rest := r.splitUrgent(l, missing, large)
 	if len(urgent) > 0 {
-		r.addWant(want{link: l, dots: urgent, due: r.nowNs, since: r.nowNs})
+		r.wants.add(want{link: l, dots: urgent, due: r.nowNs, since: r.nowNs})
 	}
 	if len(rest) > 0 {
-		r.addWant(want{link: l, dots: rest, due: r.nowNs + delay, since: r.nowNs})
+		r.wants.add(want{link: l, dots: rest, due: r.nowNs + delay, since: r.nowNs})
 	}
-}
-
-// expediteWants cancels the wait for announced ops. Every announced op that has not
-// been requested yet becomes due for a GRAFT now.
-func (r *Replicator) expediteWants() {
-	changed := false
-	for i := range r.wants {
-		if w := &r.wants[i]; !w.requested && w.due > r.nowNs {
-			w.due, changed = r.nowNs, true
-		}
-	}
-	if !changed {
-		return
-	}
-	slices.SortStableFunc(r.wants, func(a, b want) int { return cmp.Compare(a.due, b.due) })
 }
 
 // dropWant gives up tracking the missing dots and requests an anti-entropy round on l
@@ -180,27 +154,9 @@ func (r *Replicator) dropWant(l *link, missing crdt.Dots) {
 	r.requestRound(l, rounds.Graft, 0)
 }
 
-// wantSpans returns the total number of spans in r.wants.
-func (r *Replicator) wantSpans() (n int) {
-	for _, w := range r.wants {
-		n += len(w.dots)
-	}
-	return n
-}
-
 // graftDelay returns how long to wait for an op announced on l before requesting it.
 func (r *Replicator) graftDelay(l *link) int64 {
 	return max(int64(r.cfg.Limits.GraftAfter), int64(l.rtt)*3/2)
-}
-
-// addWant inserts w into r.wants, which is sorted by due time, after any entries with
-// the same time.
-func (r *Replicator) addWant(w want) {
-	i := len(r.wants)
-	for i > 0 && r.wants[i-1].due > w.due {
-		i--
-	}
-	r.wants = slices.Insert(r.wants, i, w)
 }
 
 // graftDue requests the announced ops that have not arrived in time, by sending a GRAFT
@@ -208,16 +164,10 @@ func (r *Replicator) addWant(w want) {
 // peer is asked only after the first has failed to deliver. An unanswered request
 // triggers an anti-entropy round.
 func (r *Replicator) graftDue() {
-	if r.choked || len(r.wants) == 0 || r.wants[0].due > r.nowNs {
+	if r.choked {
 		return
 	}
-	n := 0
-	for n < len(r.wants) && r.wants[n].due <= r.nowNs {
-		n++
-	}
-	due := slices.Clone(r.wants[:n])
-	r.wants = slices.Delete(r.wants, 0, n)
-	for _, w := range due {
+	for _, w := range r.wants.takeDue(r.nowNs) {
 		missing := r.notReceived(w.dots)
 		if len(missing) == 0 {
 			continue
@@ -229,9 +179,9 @@ func (r *Replicator) graftDue() {
 		delay := r.graftDelay(w.link)
 		var inFlight crdt.Dots
 		if inFlight, missing = r.splitInFlight(w.link, missing, w.since, delay); len(inFlight) > 0 {
-			r.addWant(want{link: w.link, dots: inFlight, due: r.nowNs + delay, since: w.since})
+			r.wants.add(want{link: w.link, dots: inFlight, due: r.nowNs + delay, since: w.since})
 		}
-		waiting := r.minusRequested(missing)
+		waiting := r.wants.unrequested(missing)
 		if len(waiting)+w.link.control.Grafts() > r.cfg.Limits.AnnounceSpans {
 			r.dropWant(w.link, waiting) // more spans than the peer accepts in GRAFT requests
 			continue
@@ -239,11 +189,11 @@ func (r *Replicator) graftDue() {
 		if len(waiting) > 0 {
 			r.graft(w.link, waiting)
 			r.repairsUntil = max(r.repairsUntil, r.nowNs+10*delay)
-			r.addWant(want{link: w.link, dots: waiting, due: r.nowNs + 10*delay, requested: true})
+			r.wants.add(want{link: w.link, dots: waiting, due: r.nowNs + 10*delay, requested: true})
 			missing = dotset.Minus(missing, waiting)
 		}
 		if len(missing) > 0 {
-			r.addWant(want{link: w.link, dots: missing, due: r.nowNs + 10*delay + 1, since: w.since})
+			r.wants.add(want{link: w.link, dots: missing, due: r.nowNs + 10*delay + 1, since: w.since})
 		}
 	}
 }
@@ -287,19 +237,9 @@ func (r *Replicator) splitInFlight(l *link, dots crdt.Dots, since, delay int64) 
 		return r.nowNs-o.deliveredAt < alive && r.nowNs-since < limit
 	})
 	if silent {
-		r.expediteWants()
+		r.wants.expedite(r.nowNs)
 	}
 	return inFlight, rest
-}
-
-// minusRequested returns the subset of dots that have not been requested from any peer.
-func (r *Replicator) minusRequested(dots crdt.Dots) crdt.Dots {
-	for _, w := range r.wants {
-		if w.requested && len(dots) > 0 {
-			dots = dotset.Minus(dots, w.dots)
-		}
-	}
-	return dots
 }
 
 // handleGraft handles a GRAFT message, in which the peer requests missing ops and asks

@@ -56,6 +56,11 @@ type joinState struct {
 	received standing
 }
 
+// canCatchUpFrom reports whether the replica is stale, and a round with such a peer would make it current.
+func (j *joinState) canCatchUpFrom(peer standing) bool {
+	return j.stale && j.received < standingCurrent && peer >= standingCurrent
+}
+
 // JoinProgress reports what a replica has seen of its peers.
 type JoinProgress struct {
 	// Matched reports whether the replica has ever been in sync with any peer, either because

@@ -125,7 +125,7 @@ func (r *Replicator) Feed(now time.Time, ops []*crdt.Op) error {
 // must get its ops from peers.
 func (r *Replicator) StopFeeding() {
 	r.mirror.isFeeder, r.mirror.lastFeedAt, r.mirror.load = false, 0, nil
-	r.expediteWants()
+	r.wants.expedite(r.nowNs)
 }
 
 // Feeding reports whether the mirror gets its cells from this node, through Feed or

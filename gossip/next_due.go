@@ -31,7 +31,7 @@ func (r *Replicator) NextDue() (at time.Time, ok bool) {
 	case !r.cfg.NoBeacons && r.issuedAt != 0 && r.nowNs-r.issuedAt < beaconFor:
 		due = min(due, r.issuedAt) // due now, so that Tick schedules the first beacon
 	}
-	due = r.acksDue(due)
+	due = r.acks.nextDue(due)
 	if len(r.sortedLinks) > 0 {
 		root := r.root()
 		for _, l := range r.sortedLinks {

@@ -160,7 +160,7 @@ func (r *Replicator) handleHello(l *link, theirs, mine uint64) {
 	if l.gotHello { // the peer's replica was replaced and has lost this link's state
 		r.abortRound(l)
 		r.tree.resetLink(l)
-		r.expediteWants()
+		r.wants.expedite(r.nowNs)
 		l.choked, l.skipsPositions = false, false
 		l.summaries.Restart()
 		r.chooseWitnesses()

@@ -63,7 +63,7 @@ type Replicator struct {
 	links        map[PeerID]*link
 	sortedLinks  []*link // the values of the map links, sorted by peer
 	wakes        []PeerID
-	wants        []want
+	wants        wantList
 	witnesses    int   // the links whose field witness is true
 	repairsUntil int64 // until when requested ops may arrive, which are announced promptly on all links
 
@@ -346,9 +346,9 @@ func (r *Replicator) LinkDown(peer PeerID) {
 	r.sortedLinks = slices.DeleteFunc(r.sortedLinks, func(x *link) bool { return x == l })
 	r.wants = slices.DeleteFunc(r.wants, func(w want) bool { return w.link == l })
 	r.tree.removeLink(l)
-	r.ackLinkDown(l)
+	r.acks.linkDown(l)
 	r.chooseWitnesses()
-	r.expediteWants()
+	r.wants.expedite(r.nowNs)
 	r.chargeBudget()
 	if len(r.sortedLinks) == 0 && r.join.matched {
 		r.ring.reset()
@@ -369,7 +369,7 @@ func (r *Replicator) SetRole(peer PeerID, role Role) {
 	}
 	l.role, l.since, l.skipsPositions = role, r.nowNs, false
 	r.tree.resetLink(l) // both sides relearn the broadcast trees on this link
-	r.expediteWants()
+	r.wants.expedite(r.nowNs)
 	r.chooseWitnesses()
 	if role == RoleQuiet {
 		l.have.Flush()                 // so that the peer can request the last ops

@@ -178,7 +178,7 @@ func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 		r.requestRound(l, rounds.Start, 0)
 	case first: // the peer sees the same mismatch and will start the round
 		r.requestRound(l, rounds.Start, r.cfg.Limits.SummaryEvery)
-	case !wasCurrent && r.canCatchUpFrom(l): // the peer has just caught up, and this replica is waiting for such a peer
+	case !wasCurrent && r.join.canCatchUpFrom(l.standing): // the peer has just caught up, and this replica is waiting for such a peer
 		r.requestRound(l, rounds.Start, 0)
 	case l.summaries.Unequal() >= threshold && l.rounds.Cooled(r.nowNs):
 		r.requestRound(l, rounds.Summary, 0)

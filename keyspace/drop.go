@@ -49,19 +49,7 @@ func (k *Keyspace) awaitDrop(ctx context.Context, ticket storage.Ticket, err err
 
 func (k *Keyspace) deleteFromStore(w *storage.Writer) (storage.Ticket, error) { return w.Drop(k.id) }
 
-func (k *Keyspace) keepInStore(*storage.Writer) (storage.Ticket, error) { return k.ticket, nil }
-
-// dropClosed deletes a keyspace that was closed but kept in the store, and waits until that is on disk.
-func (k *Keyspace) dropClosed(ctx context.Context) error {
-	var ticket storage.Ticket
-	var err error
-	if k.env.Writer != nil {
-		ticket, err = k.deleteFromStore(k.env.Writer)
-	}
-	return k.awaitDrop(ctx, ticket, err)
-}
-
-// teardown closes the keyspace permanently and calls drop to remove it from the store.
+// teardown closes the keyspace permanently and calls drop, unless it is nil, to remove it from the store.
 // The caller must hold k.mu.
 func (k *Keyspace) teardown(drop func(*storage.Writer) (storage.Ticket, error)) (err error) {
 	k.env.rememberLastDot(k.id, k.rep.Replica())
@@ -74,7 +62,7 @@ func (k *Keyspace) teardown(drop func(*storage.Writer) (storage.Ticket, error)) 
 	k.signal()
 	k.feed.Close()
 	failpoint.Hit("keyspace.drop.before-append")
-	if k.env.Writer != nil {
+	if k.env.Writer != nil && drop != nil {
 		k.ticket, err = drop(k.env.Writer)
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/storage"
 )
 
 // BeginErasure removes the expired cells of key, which would otherwise stay live for a while. It
@@ -82,6 +83,17 @@ func (u Undo) DropLater(now time.Time) (contents client.Watch, drop func(context
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	contents = k.newContentsWatch(now)
-	_ = k.teardown(k.keepInStore) // cannot fail
-	return contents, k.dropClosed
+	_ = k.teardown(nil) // cannot fail
+	return contents, u.dropClosed
+}
+
+// dropClosed deletes a keyspace that was closed but kept in the store, and waits until that is on disk.
+func (u Undo) dropClosed(ctx context.Context) error {
+	k := u.k
+	var ticket storage.Ticket
+	var err error
+	if k.env.Writer != nil {
+		ticket, err = k.deleteFromStore(k.env.Writer)
+	}
+	return k.awaitDrop(ctx, ticket, err)
 }

@@ -65,17 +65,18 @@ func (k *Keyspace) Advance(now time.Time, id string, empty bool) (next *Keyspace
 // writes if writers is nil. Peers may have those writes too, provided that they move them to the
 // same ID.
 func (k *Keyspace) AdvanceWriters(now time.Time, id string, empty bool, writers []crdt.Inc) (next *Keyspace, err error) {
-	return k.advance(now, id, empty, writers, false)
+	return k.Undo().advance(now, id, empty, writers, false)
 }
 
 // AdvanceLater is like [Keyspace.AdvanceWriters], but leaves the old replica in the store until the
 // caller calls drop, so that what has not moved can be saved first.
 func (u Undo) AdvanceLater(now time.Time, id string, empty bool, writers []crdt.Inc) (next *Keyspace, drop func(context.Context) error, err error) {
-	next, err = u.k.advance(now, id, empty, writers, true)
-	return next, u.k.dropClosed, err
+	next, err = u.advance(now, id, empty, writers, true)
+	return next, u.dropClosed, err
 }
 
-func (k *Keyspace) advance(now time.Time, id string, empty bool, writers []crdt.Inc, keepStored bool) (next *Keyspace, err error) {
+func (u Undo) advance(now time.Time, id string, empty bool, writers []crdt.Inc, keepStored bool) (next *Keyspace, err error) {
+	k := u.k
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	r := k.rep.Replica()
@@ -94,7 +95,7 @@ func (k *Keyspace) advance(now time.Time, id string, empty bool, writers []crdt.
 		case k.dropped:
 			return nil, nil
 		case keepStored:
-			return nil, k.teardown(k.keepInStore)
+			return nil, k.teardown(nil)
 		}
 		return nil, k.teardown(k.deleteFromStore)
 	}

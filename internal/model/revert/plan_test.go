@@ -342,7 +342,8 @@ func TestUndoRestoresAnyValue(t *testing.T) {
 				r.steps[i].Choice, r.steps[i].ByUndo = Unselected, i < len(r.steps)-second
 			}
 			passesThrough := second > 1 || len(r.steps) == second // the value may have returned without the undo
-			if r.steps = append(r.steps, first...); passesThrough && slices.Contains([]undo.Reason{undo.Changed, undo.Added}, r.plan().Skipped) {
+			r.steps = append(r.steps, first...)
+			if passesThrough && slices.Contains([]undo.Reason{undo.Changed, undo.Added}, r.plan().Skipped) {
 				return
 			}
 		}

@@ -223,7 +223,8 @@ func (s sample) sum(metric string) (total float64) {
 func (s sample) String() string {
 	counts := make(map[string]float64)
 	for series, n := range s {
-		if labels := strings.Split(series, `"`); strings.HasPrefix(series, messages) {
+		labels := strings.Split(series, `"`)
+		if strings.HasPrefix(series, messages) {
 			counts[labels[3]] += n
 		} else if strings.HasPrefix(series, rounds) {
 			counts["rounds of "+labels[1]] += n

@@ -111,7 +111,8 @@ func (r *orderedReplica) run(ctx context.Context) {
 			r.cfg.Peers.Prefer(r.name, server)
 		}
 		r.record(ctx, asked, &info)
-		if r.awaitLeaderCheck(ctx); ctx.Err() != nil {
+		r.awaitLeaderCheck(ctx)
+		if ctx.Err() != nil {
 			return
 		}
 	}
