@@ -3,10 +3,10 @@ package storage
 import (
 	"bytes"
 	"context"
+	"runtime"
 	"sync"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/base/procs"
 	"github.com/meshkv/meshkv/internal/model/cellblock"
 	bolt "go.etcd.io/bbolt"
 )
@@ -55,7 +55,7 @@ func (r *cellReader) read(ctx context.Context, name string, bucket *bolt.Bucket)
 		for _, d := range r.over.drops {
 			r.dropped[d] = struct{}{}
 		}
-		for range procs.Max() {
+		for range runtime.GOMAXPROCS(0) {
 			workers.Go(func() {
 				if err := catchFaults(r.path(), func() error { return r.readFile(ctx) }); err != nil {
 					fail(err)

@@ -6,12 +6,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 
 	bolt "go.etcd.io/bbolt"
-
-	"github.com/meshkv/meshkv/internal/base/procs"
 )
 
 // The page layout of a bbolt file (see bbolt's internal/common/page.go), in native byte
@@ -71,7 +70,7 @@ func checkPages(ctx context.Context, db *bolt.DB) error {
 			c := pageCheck{
 				path: db.Path(), data: data, pageSize: uint64(pageSize),
 				seen:    make([]atomic.Bool, tx.Size()/int64(pageSize)),
-				helpers: make(chan struct{}, procs.Max()),
+				helpers: make(chan struct{}, runtime.GOMAXPROCS(0)),
 			}
 			return c.run(ctx, uint64(tx.Cursor().Bucket().Root()))
 		})

@@ -49,10 +49,7 @@ type Options struct {
 	// Reload triggers a reload of the configuration and service files for each value that it
 	// delivers, typically SIGHUP. It may be nil.
 	Reload <-chan os.Signal
-	// TuneProcs makes the process run on one CPU while it is quiet, unless GOMAXPROCS is set.
-	// It takes over SIGVTALRM, and lasts until the process exits.
-	TuneProcs bool
-	// LookupEnv reads GOGC, GOMEMLIMIT, GOMAXPROCS and the OpenTelemetry variables. Default:
+	// LookupEnv reads GOGC, GOMEMLIMIT and the OpenTelemetry variables. Default:
 	// [os.LookupEnv].
 	LookupEnv func(name string) (string, bool)
 	// System opens the listeners. Default: [OSSystem].
@@ -128,9 +125,6 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	}
 	tuneGC(o.LookupEnv)
 	setMemoryLimit(memory, o.LookupEnv)
-	if o.TuneProcs {
-		tuneProcs(o.LookupEnv)
-	}
 	if err := failpoint.Start(); err != nil {
 		return nil, usererr.Usagef("%v", err)
 	}

@@ -94,7 +94,7 @@ func (a *app) agentOptions(cmd *cobra.Command, s agent.Settings) agent.Options {
 		// default is different for a secured (TLS) node.
 		s.Bind = ""
 	}
-	return agent.Options{Settings: s, DefaultDataDir: a.dataDir, LookupEnv: a.env, System: a.sys, TuneProcs: a.ownsProcess}
+	return agent.Options{Settings: s, DefaultDataDir: a.dataDir, LookupEnv: a.env, System: a.sys}
 }
 
 // runAgent runs an agent until it stops, and shows its startup progress on a terminal.

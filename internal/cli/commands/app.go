@@ -36,7 +36,6 @@ type app struct {
 	env            func(string) (string, bool)
 	interactive    bool // stdin is a terminal, so commands can ask for confirmation
 	toTerminal     bool // stdout is a terminal
-	ownsProcess    bool // false in tests that run several commands in one process
 
 	output       string // -o
 	addr         string // --addr

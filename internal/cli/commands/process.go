@@ -25,7 +25,6 @@ import (
 func Main() int {
 	a := newApp(os.Stdin, os.Stdout, os.Stderr, os.LookupEnv)
 	a.dataDir, a.service = defaultDataDir(), packaged.Default()
-	a.ownsProcess = true
 	return a.runProcess()
 }
 

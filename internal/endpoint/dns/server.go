@@ -10,6 +10,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"runtime"
 	"strings"
 	"sync"
 	"time"
@@ -21,7 +22,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/connlimit"
-	"github.com/meshkv/meshkv/internal/base/procs"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -145,7 +145,7 @@ func (s *Server) Serve(ctx context.Context, udp UDPConn, tcp net.Listener) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	socket := newUDPSocket(udp)
-	for range procs.Max() {
+	for range runtime.GOMAXPROCS(0) {
 		wg.Go(func() { s.serveUDP(ctx, &wg, socket) })
 	}
 	conns := newConnTable(connlimit.OfProcess().DNS)

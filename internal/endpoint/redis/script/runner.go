@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/procs"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/lua"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 	"github.com/meshkv/meshkv/internal/model/program"
@@ -212,4 +212,4 @@ func batchContext(batch []*job) (context.Context, context.CancelFunc) {
 
 // quickSlots returns the number of scripts with quickLimits that may use the CPU at once.
 // Without this bound, thousands of busy scripts would delay gossip and Raft's heartbeats.
-func quickSlots() int { return max(procs.Max(), 2) }
+func quickSlots() int { return max(runtime.GOMAXPROCS(0), 2) }
