@@ -165,7 +165,7 @@ func (m *Mesh) act(ctx context.Context, a action, work *sync.WaitGroup) {
 			l.Close()
 		}
 	case actSeed:
-		work.Go(func() { m.dialSeed(ctx, a, work) })
+		work.Go(func() { m.dialSeed(ctx, a.seed, work) })
 	case actSearch:
 		work.Go(func() { m.searchGateways(ctx, a) })
 	case actDial, actProbe, actFormer:

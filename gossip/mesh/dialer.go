@@ -38,9 +38,7 @@ func (m *Mesh) runDial(ctx context.Context, a action) *Link {
 		var l *Link
 		var err error
 		if ours {
-			self := m.currentHello()
-			self.expects = a.name
-			l, err = m.dial(ctx, a.addr, self)
+			l, err = m.dial(ctx, a.addr, a.name, false)
 		}
 		answered := ""
 		var refused *refusedError
@@ -156,10 +154,12 @@ func exchangeHellos(ctx context.Context, conn net.Conn, kind byte, self hello, t
 	return peer, conn.SetDeadline(time.Time{})
 }
 
-// dial sends the hello self to addr, and opens a link to the node that the hello expects, or
-// to any node there if it expects none.
-func (m *Mesh) dial(ctx context.Context, addr string, self hello) (*Link, error) {
+// dial opens a link to the named node at addr, or to any node there if name is empty.
+// viaSeed is true if addr is a configured seed at which this node knows no member.
+func (m *Mesh) dial(ctx context.Context, addr, name string, viaSeed bool) (*Link, error) {
 	m.count.inc(&m.count.Dials)
+	self := m.currentHello()
+	self.expects, self.viaSeed = name, viaSeed
 	conn, peer, err := m.handshake(ctx, kindHello, addr, self)
 	if err == nil {
 		var l *Link

@@ -36,8 +36,6 @@ func (r *roster) addFormer(known []formerMember) {
 	if r.formerDials = len(r.former); len(r.former) >= overlay.MaxComplete {
 		r.formerDials = firstFormerDials
 		r.rand.Shuffle(len(r.former), func(i, j int) { r.former[i], r.former[j] = r.former[j], r.former[i] })
-	} else if len(r.former) > 0 {
-		r.firstSeed.disabled = true
 	}
 }
 

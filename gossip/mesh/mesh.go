@@ -134,7 +134,6 @@ func New(cfg Config) (*Mesh, error) {
 	if cfg.Security != nil {
 		m.roster.notBefore = slices.MaxFunc([]time.Time{cfg.Security.Now(), cfg.Security.Issued()}, time.Time.Compare)
 	}
-	m.roster.firstSeed.disabled = slices.Contains(cfg.Roles, serverRole)
 	m.roster.addFormer(m.savedMembers)
 	m.loadIdentity(time.Now())
 	m.roster.self.node = m.node

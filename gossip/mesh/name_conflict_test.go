@@ -62,9 +62,7 @@ func TestDialingDuplicateName(t *testing.T) {
 		c := newCluster(t)
 		a, _ := c.startPair(nil)
 		twin := c.start("b", 13, nil)
-		self := a.currentHello()
-		self.viaSeed = true
-		_, err := a.dial(t.Context(), twin.Addr(), self)
+		_, err := a.dial(t.Context(), twin.Addr(), "", true)
 		var refused *refusedError
 		if !errors.As(err, &refused) || refused.code != refusedName {
 			t.Errorf("got %v", err)

@@ -68,7 +68,6 @@ type roster struct {
 	former      []formerMember // members that are redialed although serf no longer knows them; at most maxFormer
 	formerDials int            // how many more of the saved members may be dialed at once; see addFormer
 	seeds       []*seed
-	firstSeed   firstSeed
 	changed     []string // queue of member names with a pending event, without duplicates
 	left        bool     // this node has left or is shutting down, so no new links are made
 	cluster     clusterState
@@ -163,10 +162,6 @@ type action struct {
 	addr string
 	inc  uint64
 	seed *seed
-
-	// cluster, for an actSeed that was postponed, is the state to present in the handshake. A
-	// seed that has never had a peer would otherwise adopt the cluster ID of the first seed.
-	cluster *clusterState
 
 	candidates []gateways.Gateway // for actSearch
 	verify     bool               // for actDial: open the link only if the member has this cluster's ID

@@ -208,8 +208,7 @@ func TestRosterRedialsFailed(t *testing.T) {
 }
 
 func TestRosterSeeds(t *testing.T) {
-	r := testRoster("m", 6, "127.0.0.1:9", "m.example:1", "b.example:1")
-	r.firstSeed.disabled = true
+	r := testRoster("m", 5, "127.0.0.1:9", "m.example:1", "b.example:1")
 	acts := r.tick(epoch, 9)
 	expect(t, "all at first", kinds(acts), []string{"seed 127.0.0.1:9", "seed m.example:1", "seed b.example:1"})
 	answer := func(i int, addr, name string) {
@@ -683,5 +682,32 @@ func TestRosterForgetsLinkLimit(t *testing.T) {
 	r.dialed(epoch.Add(time.Minute), "a", false)
 	if !lacks() {
 		t.Error("the node is not isolated, although it cannot dial its only peer")
+	}
+}
+
+// Gossip reports a restarted member, so its neighbors exchange member lists with it only if that fails.
+func TestRosterAwaitsGossipAboutRestartedMember(t *testing.T) {
+	moved := peer("n1", 2)
+	moved.addr = "elsewhere:1"
+	for _, tc := range []struct {
+		name        string
+		peer        hello
+		gossip      bool
+		soon, later []string
+	}{
+		{"restarted", peer("n1", 2), true, nil, nil},
+		{"restarted, gossip is lost", peer("n1", 2), false, nil, []string{"join n1:1"}},
+		{"new address", moved, true, []string{"join elsewhere:1"}, nil},
+		{"same process", peer("n1", 1), true, []string{"join n1:1"}, nil},
+	} {
+		r := largeRoster(100)
+		r.updateMember(epoch, member("n1", 1, StatusFailed))
+		r.records["n1"].suspectUntil = time.Time{}
+		r.linkUp(epoch, tc.peer, false)
+		expect(t, tc.name+": at once", kinds(r.tick(epoch, 9)), tc.soon)
+		if tc.gossip {
+			r.updateMember(epoch, member("n1", tc.peer.inc, StatusAlive))
+		}
+		expect(t, tc.name+": later", kinds(r.tick(epoch.Add(7*r.timing.GossipInterval), 9)), tc.later)
 	}
 }

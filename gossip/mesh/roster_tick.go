@@ -93,8 +93,18 @@ func (r *roster) tick(now time.Time, budget int) []action {
 	if r.left {
 		return nil
 	}
-	acts := r.tickSeeds(now)
+	var acts []action
 	local := r.local(now)
+	for _, s := range r.seeds {
+		if !s.dialing && !now.Before(s.next) {
+			if r.seedSatisfied(now, s) {
+				s.next = now.Add(r.jitter(r.timing.Redial))
+				continue
+			}
+			s.dialing = true
+			acts = append(acts, action{kind: actSeed, addr: s.addr, seed: s})
+		}
+	}
 	active := r.activeRecords()
 	dials, alive, failed := 0, r.active.dormantAlive, 0
 	belowLimit := r.links < r.limit

@@ -46,8 +46,7 @@ type seed struct {
 	processes map[string]uint64 // resolved address to the incarnation of that node, if it has accepted the dial
 	cursor    int               // index into the slice resolved at which the next attempt starts
 	dialing   bool
-	postponed bool // the first attempt waits for another seed; see firstSeed
-	busy      int  // consecutive attempts in which the seed accepted a connection, but did not answer
+	busy      int // consecutive attempts in which the seed accepted a connection, but did not answer
 	next      time.Time
 	refreshAt time.Time // when to resolve the host name again
 	lookedUp  time.Time // when the look-up that returned resolved has started
@@ -334,8 +333,8 @@ func (r *roster) isNewAddr(addr string) bool {
 
 // dialSeed resolves a seed and dials its addresses in parallel, so that an unresponsive
 // one does not delay the others.
-func (m *Mesh) dialSeed(ctx context.Context, a action, work *sync.WaitGroup) {
-	s, start := a.seed, time.Now()
+func (m *Mesh) dialSeed(ctx context.Context, s *seed, work *sync.WaitGroup) {
+	start := time.Now()
 	resolved, err := m.resolveSeed(ctx, s.addr)
 	if err != nil {
 		m.mu.Lock()
@@ -353,7 +352,7 @@ func (m *Mesh) dialSeed(ctx context.Context, a action, work *sync.WaitGroup) {
 		dials.Add(1)
 		work.Go(func() {
 			var l *Link
-			l, answers[i] = m.dialSeedAt(ctx, addr, a.cluster)
+			l, answers[i] = m.dialSeedAt(ctx, addr)
 			dials.Done()
 			if l != nil {
 				m.serve(ctx, l)
@@ -367,19 +366,15 @@ func (m *Mesh) dialSeed(ctx context.Context, a action, work *sync.WaitGroup) {
 }
 
 // dialSeedAt opens a link to whichever node is at addr, and requests a push/pull with
-// it. If cluster is not nil, it replaces this node's current state in the handshake.
-func (m *Mesh) dialSeedAt(ctx context.Context, addr string, cluster *clusterState) (*Link, seedAnswer) {
+// it.
+func (m *Mesh) dialSeedAt(ctx context.Context, addr string) (*Link, seedAnswer) {
 	a := seedAnswer{addr: addr}
 	m.dialing.Add(1)
 	defer m.dialing.Add(-1)
 	m.mu.Lock()
-	self := m.currentHelloLocked()
-	self.viaSeed = m.roster.isNewAddr(addr)
+	viaSeed := m.roster.isNewAddr(addr)
 	m.mu.Unlock()
-	if cluster != nil {
-		self.clusterIDs, self.hadPeers = cluster.ids, cluster.hadPeers
-	}
-	l, err := m.dial(ctx, addr, self)
+	l, err := m.dial(ctx, addr, "", viaSeed)
 	if err == nil {
 		m.requestJoin(addr)
 		a.name = l.Peer.Name
