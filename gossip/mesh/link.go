@@ -3,6 +3,7 @@ package mesh
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -109,6 +110,7 @@ type Link struct {
 	sent, received atomic.Int64
 	lastReceived   atomic.Int64 // when the last byte arrived, in ns since the link was created
 	lastPong       atomic.Int64 // when the last pong arrived, in ns since the link was created
+	pingWaits      atomic.Int64 // since when the method ping has waited for wmu, in ns since the link was created; or 0
 	rtt            atomic.Int64 // smoothed round-trip time in ns
 	minRTT         atomic.Int64 // the shortest round trip in ns, which is the distance without queueing
 	created        time.Time    // when the link was created; ping timestamps are relative to this time
@@ -438,10 +440,11 @@ func (l *Link) writeWanted() {
 // ping sends the ping that is due, unless another write has carried it. It returns the time
 // until the next ping.
 func (l *Link) ping() time.Duration {
-	now := time.Now() // before the lock, so that the round trip includes the wait for a blocked write
+	l.pingWaits.Store(int64(time.Since(l.created))) // the round trip includes the wait for a blocked write
+	defer l.pingWaits.Store(0)
 	l.wmu.Lock()
 	defer l.wmu.Unlock()
-	if l.bufferDuePing(now) {
+	if l.bufferDuePing(time.Now()) {
 		l.flush(nil) // an error closes the link
 	}
 	return time.Until(l.nextPing)
@@ -455,7 +458,7 @@ func (l *Link) bufferDuePing(now time.Time) bool {
 	}
 	l.nextPing = now.Add(l.untilPing(now))
 	var p [8]byte
-	binary.BigEndian.PutUint64(p[:], uint64(now.Sub(l.created)))
+	binary.BigEndian.PutUint64(p[:], uint64(cmp.Or(l.pingWaits.Load(), int64(now.Sub(l.created)))))
 	l.wbuf = append(appendFrameHead(l.wbuf, framePing, p[:]), p[:]...)
 	return true
 }
