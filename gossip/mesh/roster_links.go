@@ -129,13 +129,10 @@ func (r *roster) linkUp(now time.Time, peer hello, dialed bool) {
 // the exchange unnecessary.
 //
 // The exchange happens at once if gossip cannot help: this node has no other peers or
-// needs a whole list, the peer must refute its failure, or the peer has a new address.
-// A process that has merely restarted has nothing to refute.
+// needs a whole list, the peer was marked as failed, or the peer has a new address.
 func (r *roster) firstJoin(now time.Time, rec *record) time.Time {
-	m := &rec.member
-	mustRefute := m.Status == StatusFailed && !rec.restarted()
-	moved := (m.Status == StatusAlive || m.Status == StatusFailed) && m.Addr != rec.link.peer.addr
-	if r.alive == 0 || r.needsList() || mustRefute || moved {
+	m := rec.member
+	if r.alive == 0 || r.needsList() || m.Status == StatusFailed || m.Status == StatusAlive && m.Addr != rec.link.peer.addr {
 		return now
 	}
 	return now.Add(r.timing.GossipInterval * time.Duration(bits.Len(uint(r.alive)))) // gossip needs about log2(n) rounds

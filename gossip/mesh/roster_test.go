@@ -684,30 +684,3 @@ func TestRosterForgetsLinkLimit(t *testing.T) {
 		t.Error("the node is not isolated, although it cannot dial its only peer")
 	}
 }
-
-// Gossip reports a restarted member, so its neighbors exchange member lists with it only if that fails.
-func TestRosterAwaitsGossipAboutRestartedMember(t *testing.T) {
-	moved := peer("n1", 2)
-	moved.addr = "elsewhere:1"
-	for _, tc := range []struct {
-		name        string
-		peer        hello
-		gossip      bool
-		soon, later []string
-	}{
-		{"restarted", peer("n1", 2), true, nil, nil},
-		{"restarted, gossip is lost", peer("n1", 2), false, nil, []string{"join n1:1"}},
-		{"new address", moved, true, []string{"join elsewhere:1"}, nil},
-		{"same process", peer("n1", 1), true, []string{"join n1:1"}, nil},
-	} {
-		r := largeRoster(100)
-		r.updateMember(epoch, member("n1", 1, StatusFailed))
-		r.records["n1"].suspectUntil = time.Time{}
-		r.linkUp(epoch, tc.peer, false)
-		expect(t, tc.name+": at once", kinds(r.tick(epoch, 9)), tc.soon)
-		if tc.gossip {
-			r.updateMember(epoch, member("n1", tc.peer.inc, StatusAlive))
-		}
-		expect(t, tc.name+": later", kinds(r.tick(epoch.Add(7*r.timing.GossipInterval), 9)), tc.later)
-	}
-}
