@@ -106,8 +106,10 @@ func TestLinkCarriesFrames(t *testing.T) {
 			buf = got
 		}
 	})
-	if la.SentBytes() == 0 || lb.RecvBytes() > la.SentBytes() {
-		t.Errorf("sent %d, received %d", la.SentBytes(), lb.RecvBytes())
+	received := lb.RecvBytes()
+	la.Flush() // waits until a ping that is being written has been counted
+	if la.SentBytes() == 0 || received > la.SentBytes() {
+		t.Errorf("sent %d, received %d", la.SentBytes(), received)
 	}
 }
 
