@@ -96,7 +96,7 @@ func (x *Exchange) WantedAt(root reconcile.Root, mode Mode) int64 {
 type Receipt struct {
 	First  bool // on this link
 	InSync bool
-	// Redundant is true if the peer has no doubt that the replicas match, so that this side's idle summary can wait.
+	// Redundant is true if the peer has seen no mismatch, so that this side's idle summary can wait.
 	Redundant bool
 }
 
