@@ -177,6 +177,7 @@ func (m *Mesh) adoptAddress() {
 	// Discard the NAT state and the reachability results, which applied to the old
 	// address.
 	m.roster.relays.Reset()
+	m.me.relays, m.me.Partial = nil, false
 	m.roster.inbound = paths.Inbound{}
 	for _, rec := range m.roster.order {
 		rec.path.DialIn = paths.Untested
