@@ -95,8 +95,8 @@ func (b *budgets) measure(machines []*nodetest.Machine, phase func()) sample {
 func (b *budgets) limit(what string, got, most float64, cost sample) {
 	b.t.Helper()
 	b.t.Logf("%s: %.2f; %v", what, got, cost)
-	if got > most || got <= 0 && len(cost) == 0 {
-		b.t.Errorf("%s: %.2f, want at most %v", what, got, most)
+	if got <= 0 || got > most {
+		b.t.Errorf("%s: %.2f, want more than 0, and at most %v", what, got, most)
 	}
 }
 
