@@ -55,7 +55,7 @@ func (r *removedRestore) addLateSettings(ctx context.Context, late client.Keyspa
 		r.conn.Notef("%s: it keeps its current settings, although a node that was cut off had changed them to %s", t.Name(), text)
 		return nil
 	}
-	r.conn.Notef("%s: a node that was cut off had changed the settings, so they are now the defaults except for %s", t.Name(), text)
+	r.conn.Notef("%s: a node that was cut off had changed the settings, so they are now %s; those that are not listed have their defaults", t.Name(), text)
 	description := describe.Description{Mode: string(client.ModeEventual), Settings: late}
 	_, err = description.Apply(ctx, t, describe.ApplyOptions{Settings: describe.Replace, WriteKeys: func() error { return nil }})
 	return err
