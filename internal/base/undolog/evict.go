@@ -239,6 +239,7 @@ type Reach struct {
 	Whole   bool  // the keyspace had no writes before Start.ToMs
 	Trimmed bool  // the oldest changes have aged out or were evicted
 	Evicted bool  // the budget has shortened the log to less than its retention period
+	Removed bool  // [Log.AppendRemoval] has finished
 	Gaps    []Gap // oldest first
 	Bytes   int64
 }
@@ -270,7 +271,7 @@ func (l *Log) RecentReach() (r Reach, ok bool) {
 
 // reach implements Reach. The caller must hold l.fileMu.
 func (l *Log) reach() Reach {
-	r := Reach{Start: Gap{ToMs: l.segments[0].since, Reason: l.state.Reason}, Whole: l.state.Whole, Bytes: l.bytes.Load()}
+	r := Reach{Start: Gap{ToMs: l.segments[0].since, Reason: l.state.Reason}, Whole: l.state.Whole, Removed: l.end == removedEnd, Bytes: l.bytes.Load()}
 	if l.segments[0].number > l.state.First {
 		retention := l.retention.Load()
 		r.Whole, r.Trimmed, r.Start.Reason = false, true, "the last change that has aged out was made"

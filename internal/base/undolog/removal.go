@@ -46,10 +46,3 @@ func (l *Log) AppendRemoval(atMs int64, by author.Author, live iter.Seq[*crdt.Ce
 	}
 	write(true)
 }
-
-// EndsWithRemoval reports whether [Log.AppendRemoval] has finished.
-func (l *Log) EndsWithRemoval() bool {
-	l.fileMu.Lock()
-	defer l.fileMu.Unlock()
-	return l.flush() == nil && l.end == removedEnd
-}

@@ -377,6 +377,17 @@ func crashWhileSavingRemoved(m *nodetest.Machine, trigger func()) {
 	m.Start()
 }
 
+func TestDoctorCountsHistoryFromBeforeRestore(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("put ks/a 1")
+		nodetest.Settle(time.Minute)
+		s.do("keyspace rm ks", "keyspace restore ks")
+		nodetest.Settle(10 * time.Second)
+		s.expect("doctor", codeOK, "undo: back to the creation")
+	})
+}
+
 // A reset removes only the value that its node has seen, even if another node returns to an earlier value.
 func TestLateResetSparesConcurrentChange(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/coldsort"
+	"github.com/meshkv/meshkv/internal/base/undolog"
 )
 
 // Reaches returns how far back this node's histories go, sorted by keyspace. It does not wait for
@@ -22,6 +23,7 @@ func (k *Keeper) Reaches() (all []client.HistoryReach) {
 		}
 		whole := r.Whole && !followsRemoval(id)
 		reach := client.HistoryReach{Keyspace: id.Name, Since: time.UnixMilli(r.Start.ToMs), Whole: whole, Evicted: r.Evicted, Gaps: len(r.Gaps), Bytes: r.Bytes}
+		k.extendPastRemoval(&reach, l, r)
 		if !isStrong(id) && k.cfg.Strong.Exists(id.Name) {
 			reach.Keyspace += client.EventualSuffix
 		}
@@ -29,6 +31,20 @@ func (k *Keeper) Reaches() (all []client.HistoryReach) {
 	}
 	coldsort.SortFunc(all, func(a, b client.HistoryReach) int { return strings.Compare(a.Keyspace, b.Keyspace) })
 	return all
+}
+
+// extendPastRemoval adds the history of the removed keyspace that the keyspace of l was restored from, if
+// an undo can continue there. r is the reach of l alone. It does not wait for the disk.
+func (k *Keeper) extendPastRemoval(reach *client.HistoryReach, l *undolog.Log, r undolog.Reach) {
+	rm, removed, restoredMs := k.predecessorOf(l, (*undolog.Log).RecentReach)
+	if removed == nil {
+		return
+	}
+	if sinceMs, joins := k.joinedSince(rm, r, removed, restoredMs); joins {
+		earlier, _ := removed.RecentReach()
+		reach.Since, reach.Whole = time.UnixMilli(max(sinceMs, earlier.Start.ToMs)), earlier.Whole && sinceMs == 0
+		reach.Evicted, reach.Gaps = earlier.Evicted, reach.Gaps+len(earlier.Gaps)
+	}
 }
 
 // Budget returns how many bytes this node's histories may take together, or 0 if it keeps none.

@@ -103,7 +103,7 @@ func (k *Keeper) MarkRestored(g system.Generation) error {
 // findRemoved sets r.restoredMs. It sets r.removed if r starts before a removal that its keyspace was restored from, and this
 // node has the history of that time.
 func (k *Keeper) findRemoved(r *reader) {
-	rm, removed, restoredMs := k.predecessorOf(r.log)
+	rm, removed, restoredMs := k.predecessorOf(r.log, (*undolog.Log).Reach)
 	r.restoredMs = restoredMs
 	if removed == nil || r.start.AtMs >= rm.At.UnixMilli() {
 		return
@@ -118,7 +118,7 @@ func (k *Keeper) findRemoved(r *reader) {
 
 // predecessorOf returns the removal that the keyspace of l was restored from, and the end of that restore. removed is
 // nil unless this node has the history of the removed keyspace.
-func (k *Keeper) predecessorOf(l *undolog.Log) (rm *client.RemovedKeyspace, removed *undolog.Log, restoredMs int64) {
+func (k *Keeper) predecessorOf(l *undolog.Log, reachOf func(*undolog.Log) (undolog.Reach, bool)) (rm *client.RemovedKeyspace, removed *undolog.Log, restoredMs int64) {
 	restore, ok := k.cfg.Registry.Restored(l.Name())
 	if !ok {
 		return nil, nil, 0
@@ -127,7 +127,10 @@ func (k *Keeper) predecessorOf(l *undolog.Log) (rm *client.RemovedKeyspace, remo
 	g.Number = restore.Generation
 	rm = k.cfg.Registry.Removal(g)
 	for _, l := range k.Logs(g.Name) {
-		if k.generationOf(idOf(l)) == g && k.isRestorable(l) && l.EndsWithRemoval() {
+		if k.generationOf(idOf(l)) != g || !k.isRestorable(l) {
+			continue
+		}
+		if reach, _ := reachOf(l); reach.Removed {
 			removed = l
 		}
 	}
@@ -151,7 +154,7 @@ func (k *Keeper) joinedSince(rm *client.RemovedKeyspace, reach undolog.Reach, re
 		return earlier.EndMs + restoreSlackMs, earlier.EndMs != 0
 	}
 	if followsRemoval(idOf(removed)) || rm.Mode == client.ModeStrong && rm.Generation > 1 {
-		earlier, _ := removed.Reach()
+		earlier, _ := removed.RecentReach() // predecessorOf has just read it
 		return earlier.Start.ToMs, true
 	}
 	return 0, true
