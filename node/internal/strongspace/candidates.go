@@ -15,11 +15,15 @@ import (
 // candidates implements host.Config.Candidates. A dialed client may outlive all replicas, and still
 // hold a lease of theirs, so servers that heal wait as long as for a lost quorum.
 func (g *bootstrapGate) candidates() (servers []string, err error) {
-	servers, err = g.listCandidates()
+	if g.m.PlacementID() != "" {
+		return nil, host.ErrDiscovering
+	}
+	g.m.cfg.Mesh.RefreshSeeds()
+	listed := g.m.cfg.Mesh.SeedAddrs() // read first, so that the checks cover all of these addresses
+	servers, err = g.listCandidates(listed)
 	if !g.awaitsLeases {
 		return servers, err
 	}
-	listed := g.m.cfg.Mesh.SeedAddrs()
 	if err != nil {
 		if slices.ContainsFunc(listed, func(addr string) bool { return !slices.Contains(g.answered, addr) }) {
 			g.leasesEnd = time.Time{} // the seeds had omitted it, and it may still renew leases
@@ -45,16 +49,11 @@ func (g *bootstrapGate) candidates() (servers []string, err error) {
 //   - A member answers at every address. A silent address may be a replica of the live cluster.
 //   - Every other server's address is listed. That proves that the list is recent, and is not
 //     the address of a load balancer, which could hide the live cluster.
-func (g *bootstrapGate) listCandidates() (servers []string, err error) {
+func (g *bootstrapGate) listCandidates(listed []string) (servers []string, err error) {
 	cfg := &g.m.cfg
 	blocked := func(fix, format string, args ...any) error {
 		return &problem.Error{Problem: problem.Problem{Code: problem.Bootstrap, Cause: fmt.Sprintf(format, args...), Fix: fix}}
 	}
-	if g.m.PlacementID() != "" {
-		return nil, host.ErrDiscovering
-	}
-	cfg.Mesh.RefreshSeeds()
-	listed := cfg.Mesh.SeedAddrs() // read first, so that the checks below cover all of these addresses
 	if silent := cfg.Seeds.Unanswered(); len(silent) > 0 && !cfg.Seeds.None() {
 		return nil, blockedBy(silent[0])
 	}

@@ -99,6 +99,8 @@ func (m *Manager) issuedTokens(h *host.Host) map[string]uint64 {
 // noteLosersTokens records the tokens of fenced servers that this server's keyspaces do not
 // exceed yet. Raising a floor ends all locks, so lower tokens are no reason for it.
 func (m *Manager) noteLosersTokens(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, raiseTimeout)
+	defer cancel()
 	for _, claim := range m.claims() {
 		if claim == nil || claim.ID == m.PlacementID() {
 			continue
