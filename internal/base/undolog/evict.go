@@ -251,6 +251,7 @@ func (l *Log) Reach() (r Reach, ok bool) {
 	if l.flush() != nil || len(l.segments) == 0 {
 		return Reach{}, false
 	}
+	l.recentReach.Store(new(l.reach()))
 	return l.reach(), true
 }
 

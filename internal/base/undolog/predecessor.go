@@ -63,6 +63,17 @@ func (c Coverage) WithoutStart() Coverage {
 	return c
 }
 
+// Continuing returns c for a log that continues one with the given reach, in a read of the changes after atMs.
+func (c Coverage) Continuing(earlier Reach, atMs int64) Coverage {
+	gaps := slices.Concat(earlier.Gaps, c.WithoutStart().Gaps)
+	if !earlier.Whole {
+		gaps = append(gaps, earlier.Start)
+	}
+	c.Gap, c.Gaps, c.Whole, c.FromMs = "", nil, false, earlier.Start.ToMs
+	c.addGaps(gaps, atMs)
+	return c
+}
+
 // gaps returns the gaps that the timelines of the scan cross, oldest first.
 func (sc *scan) gaps() []Gap {
 	reach, _ := sc.log.Reach()

@@ -253,6 +253,9 @@ func (s *Store) flush() {
 func (s *Store) maintain(ctx context.Context) {
 	ticker := time.NewTicker(trimInterval)
 	defer ticker.Stop()
+	for _, l := range s.Logs() {
+		l.Reach() // loads those that no replica attaches, for RecentReach
+	}
 	var syncDue <-chan time.Time
 	busy := false
 	for {

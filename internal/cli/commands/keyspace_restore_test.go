@@ -388,6 +388,18 @@ func TestDoctorCountsHistoryFromBeforeRestore(t *testing.T) {
 	})
 }
 
+func TestKeyspaceInfoHasStartOfRemovedHistory(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("put ks/a 1", "keyspace set ks --history 0")
+		nodetest.Settle(time.Minute)
+		s.do("keyspace set ks --history 1h", "put ks/a 2")
+		nodetest.Settle(2 * time.Minute)
+		s.do("keyspace rm ks", "keyspace restore ks")
+		s.expect("keyspace info ks", codeOK, `undo +2m\d+s back`)
+	})
+}
+
 // A reset removes only the value that its node has seen, even if another node returns to an earlier value.
 func TestLateResetSparesConcurrentChange(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {

@@ -101,7 +101,8 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 	switch {
 	case r.removed == nil, r.removed == r.log, r.query.Predecessor != nil:
 	case r.continues && r.call.Op == client.OpChangesSince: // the next pages read r.removed
-		c = c.WithoutStart()
+		earlier, _ := r.removed.RecentReach() // findRemoved has just read it
+		c = c.Continuing(earlier, r.start.AtMs)
 	case len(c.Gaps) == 1 && !r.continues:
 		c.Gap = r.removedGap
 	}
