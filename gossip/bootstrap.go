@@ -71,7 +71,8 @@ func (r *Replicator) peerChoosesSource(l *link) bool {
 	if l.summaries.PeerEmpty() {
 		return r.replica.Cells().Len() > 0
 	}
-	return l.choosesSource && l.standing == standingStale && !r.join.joining && !r.join.stale
+	isCurrent := !r.join.joining && !r.join.stale
+	return isCurrent && l.choosesSource && l.standing == standingStale && !r.canBootstrapFrom(l)
 }
 
 // bootstrapSource chooses the link from which to fill this empty or stale replica. It prefers a

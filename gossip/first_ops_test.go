@@ -64,3 +64,17 @@ func TestOpFromOutsideTheTreeCrossesEveryLink(t *testing.T) {
 		t.Error("the op was not pushed")
 	}
 }
+
+// Each would wait for the other to choose its source.
+func TestEmptyReplicaDoesNotWaitForStalePeer(t *testing.T) {
+	for _, name := range []PeerID{"a", "z"} {
+		empty, stale := newReplicator("m", 1, Limits{}), newReplicator(name, 2, Limits{})
+		stale.SetStale(true)
+		dot := mustPut(t, stale, start, "k")
+		linkUp(start, empty, stale)
+		pump(t, start, empty, stale)
+		if !live(empty, dot) || !stale.JoinProgress().Current {
+			t.Errorf("no round with %s has run", name)
+		}
+	}
+}
