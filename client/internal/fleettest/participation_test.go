@@ -18,7 +18,7 @@ import (
 var workers = &client.MembershipOptions{Group: "workers"}
 
 // A statelessNode answers like a node of version 0.5: without Member.Participation, and with
-// watches that are stale only while the node is not ready.
+// watches that, once they have caught up, are stale only while the node is not ready.
 type statelessNode struct {
 	entryPoint
 	machine *nodetest.Machine
@@ -31,7 +31,8 @@ type lateKeyspace struct {
 
 type lateWatch struct {
 	client.Watch
-	node *node.Node
+	node     *node.Node
+	caughtUp atomic.Bool
 }
 
 func (s statelessNode) Keyspace(ctx context.Context, name string) (client.Keyspace, error) {
@@ -41,14 +42,18 @@ func (s statelessNode) Keyspace(ctx context.Context, name string) (client.Keyspa
 
 func (k lateKeyspace) Watch(ctx context.Context, prefix string, o *client.WatchOptions) (client.Watch, error) {
 	w, err := k.Keyspace.Watch(ctx, prefix, o)
-	return lateWatch{w, k.node}, err
+	return &lateWatch{Watch: w, node: k.node}, err
 }
 
-func (w lateWatch) StaleSince() time.Time {
-	if len(w.node.NotReady()) == 0 {
+func (w *lateWatch) StaleSince() time.Time {
+	since := client.WatchStaleSince(w.Watch)
+	if since.IsZero() {
+		w.caughtUp.Store(true)
+	}
+	if w.caughtUp.Load() && len(w.node.NotReady()) == 0 {
 		return time.Time{}
 	}
-	return client.WatchStaleSince(w.Watch)
+	return since
 }
 
 func (s statelessNode) Services() client.ServiceCatalog { return client.ServicesOf(s) }
