@@ -91,4 +91,3 @@ func passing(m *nodetest.Machine) int {
 	r, _ := m.Node.Services().Instances(context.Background(), &client.ServiceQuery{Service: "web", Status: []client.CheckStatus{client.CheckPassing}})
 	return len(r.Instances)
 }
-
