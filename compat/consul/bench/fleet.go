@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -194,6 +196,10 @@ func (f *fleetRun) newServices() error {
 
 // crashAndRestart kills agents, waits until their instances no longer pass, and starts them again.
 func (f *fleetRun) crashAndRestart() error {
+	early, err := f.failureVerdicts(f.victims)
+	if err != nil {
+		return err
+	}
 	victims, observer, start := f.victims, f.watchers[0], time.Now()
 	for _, n := range victims {
 		n.Kill()
@@ -226,5 +232,43 @@ func (f *fleetRun) crashAndRestart() error {
 		}
 	}
 	f.add(fmt.Sprintf("%d restarted agents are back, s", len(victims)), time.Since(start).Seconds())
-	return nil
+	return f.addFalseFailures(early)
+}
+
+// addFalseFailures reports how often an agent took a running one for failed. early is that count for the
+// victims before their crash.
+func (f *fleetRun) addFalseFailures(early int) error {
+	const name = "false failures"
+	if f.nodes[0].Agent == nil {
+		f.add(name, math.NaN()) // Consul does not log them at the level of the benchmark
+		return nil
+	}
+	justified, err := f.failureVerdicts(f.victims)
+	if err != nil {
+		return err
+	}
+	if justified == early {
+		return errors.New("count false failures: the logs do not show the crashes; update failedMember")
+	}
+	others, err := f.failureVerdicts(f.nodes[:len(f.nodes)-len(f.victims)])
+	f.add(name, float64(early+others))
+	return err
+}
+
+var failedMember = regexp.MustCompile(`peer=(\S+) status=failed`)
+
+// failureVerdicts returns how often any agent of meshkv has logged one of the subjects as failed.
+func (f *fleetRun) failureVerdicts(subjects []*testbed.Node) (count int, _ error) {
+	for _, n := range f.nodes {
+		log, err := os.ReadFile(n.Log)
+		if err != nil {
+			return 0, err
+		}
+		for _, match := range failedMember.FindAllSubmatch(log, -1) {
+			if slices.ContainsFunc(subjects, func(s *testbed.Node) bool { return s.Name == string(match[1]) }) {
+				count++
+			}
+		}
+	}
+	return count, nil
 }
