@@ -3,6 +3,7 @@ package node
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
@@ -108,6 +110,25 @@ func TestServiceCatalogHasNoClaims(t *testing.T) {
 		}
 		if err := a.RemoveKeyspace(t.Context(), client.ServicesKeyspace); !errors.Is(err, client.ErrDenied) {
 			t.Errorf("got %v from a removal, from which no claim would protect the writes; want ErrDenied", err)
+		}
+	})
+}
+
+// A starting node learns the live incarnations before its topology lists any peer.
+func TestStartingNodeIsNotChosenForGarbageCollection(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, network *testnet.Network) {
+		n := started(t, network, Config{Name: "n", HTTP: "off"})
+		time.Sleep(time.Minute + 100*time.Millisecond) // between two ticks
+		if !n.system.Members.Chosen() {
+			t.Error("a sole member is not chosen")
+		}
+		for i := range 100 { // one of these names has a lower hash
+			inc := crdt.NewInc(time.Now().UnixMilli()-int64(i), 0)
+			n.owners.Set(inc, keyspace.Owner{Name: fmt.Sprint("peer", i), State: crdt.OwnerAlive})
+		}
+		if n.system.Members.Chosen() {
+			t.Error("the node is still chosen")
 		}
 	})
 }
