@@ -69,9 +69,11 @@ func (a *app) lockCommand() *cobra.Command {
 			"the command is terminated when it resumes.\n\n" +
 			"With --once-per, the command starts at most once in each period, even if it fails, and the other callers exit with\n" +
 			"code 0. Periods are multiples of the duration in UTC, on the clock of the keyspace's leader. Each begins " + cronlock.Tolerance.String() + " early\n" +
-			"(at most half a period), which is the tolerance for clock differences. The key NAME" + cronlock.KeySuffix + " records the last start.\n\n" +
+			"(at most half a period), which is the tolerance for clock differences. The key NAME" + cronlock.KeySuffix + " records the last start.\n" +
+			"In a crontab, use --once-per 1m for any schedule: each firing then runs once. A caller that is skipped prints a note\n" +
+			"if the last start is older than the tolerance.\n\n" +
 			"Without a command the lock is held until interrupted, and its fencing token is printed.",
-		Example: "  meshkv lock locks/backup --timeout 1m -- ./backup.sh\n  meshkv lock locks/slots --places 3 -- make\n  meshkv lock locks/report --once-per 1h -- ./report.sh",
+		Example: "  meshkv lock locks/backup --timeout 1m -- ./backup.sh\n  meshkv lock locks/slots --places 3 -- make\n  meshkv lock locks/report --once-per 1m -- ./report.sh",
 		Args:    argsAndCommand("KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			keyspace, name, err := keypath.Parse(args[0])
@@ -190,6 +192,9 @@ func (a *app) hold(ctx context.Context, h lockRequest) error {
 	held, err := h.claim(waiting, s)
 	cancel()
 	switch {
+	case errors.As(err, new(*cronlock.EarlierFiringError)):
+		fmt.Fprintf(a.stderr, "meshkv: %s: skipped: %v; with --once-per 1m and synchronized clocks, every firing of a crontab line runs once\n", &h, err)
+		return nil
 	case errors.Is(err, cronlock.ErrAlreadyRun), errors.Is(err, cronlock.ErrBusy) && h.period > 0:
 		if isTerminal(a.stderr) { // cron would mail the message
 			fmt.Fprintf(a.stderr, "meshkv: %s: skipped: %v\n", &h, err)

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -42,6 +43,10 @@ func TestLockWithoutWaiting(t *testing.T) {
 			if r := c.run(); r != (result{}) {
 				t.Errorf("got %+v, want a silent success", r)
 			}
+		}
+		time.Sleep(time.Minute)
+		if r := lock("jobs/done", "--once-per", "1h", "--", "false").run(); r.code != codeOK || !strings.Contains(r.stderr, "skipped") {
+			t.Errorf("a later firing in the same period: got %+v, want a success with a note", r)
 		}
 		lock("jobs/a", "--once-per", "1h").run().expect(t, codeUsage, "requires a command")
 		lock("jobs/a", "--once-per", "0", "--", "false").run().expect(t, codeUsage, "at least 1s")

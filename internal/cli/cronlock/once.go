@@ -32,6 +32,20 @@ const (
 // ErrAlreadyRun means that the job has already started in this period.
 var ErrAlreadyRun = errors.New("the command has already started in this period")
 
+// An EarlierFiringError is an ErrAlreadyRun whose start is too long ago to stem from the same firing of the
+// schedule on another host. The caller's firing therefore runs nowhere.
+type EarlierFiringError struct {
+	Started time.Time
+}
+
+func (e *EarlierFiringError) Error() string {
+	return fmt.Sprintf("%v, at %s", ErrAlreadyRun, e.Started.Format(time.RFC3339))
+}
+
+func (e *EarlierFiringError) Unwrap() error { return ErrAlreadyRun }
+
+var errPeriodEnded = fmt.Errorf("%w: the lock was held until the period ended, so the command did not run", client.ErrConflict)
+
 // A Job may start once in each period. Periods are counted from the Unix epoch, on the clock of
 // the keyspace's Raft leader.
 type Job struct {
@@ -61,7 +75,7 @@ func (j *Job) Claim(ctx context.Context, lock func(context.Context) (client.Held
 	if err != nil {
 		return nil, err
 	}
-	if err := j.record(ctx, period, held.Token()); err != nil {
+	if err := j.record(ctx, first.now, held.Token()); err != nil {
 		_ = held.Unlock(context.WithoutCancel(ctx)) // on failure, the lock expires with its session
 		return nil, err
 	}
@@ -81,7 +95,7 @@ func (j *Job) lockWhileDue(ctx context.Context, period int64, lock func(context.
 				err = j.checkDue(s, period)
 			}
 			if err == nil && j.periodOf(s.now) > period {
-				err = fmt.Errorf("%w: the lock was held until the period ended, so the command did not run", client.ErrConflict)
+				err = errPeriodEnded
 			}
 			if err != nil {
 				stop(err)
@@ -95,14 +109,20 @@ func (j *Job) lockWhileDue(ctx context.Context, period int64, lock func(context.
 	return held, err
 }
 
-// record stores the time of a start, provided that the lock is still held under token.
-func (j *Job) record(ctx context.Context, period int64, token client.FencingToken) error {
+// record stores the time of a start, provided that the lock is still held under token. The
+// claim began at the time fired.
+func (j *Job) record(ctx context.Context, fired time.Time, token client.FencingToken) error {
+	period := j.periodOf(fired)
 	s, err := j.read(ctx)
 	if err != nil {
 		return err
 	}
 	if err := j.checkDue(s, period); err != nil {
 		return err
+	}
+	// The lock may have become free between two polls. A start now would suppress the next firing.
+	if j.periodOf(s.now) > period && s.now.Sub(fired) > 2*pollInterval {
+		return errPeriodEnded
 	}
 	r, err := j.Keyspace.Txn(ctx, &client.Txn{
 		Compares: []client.Compare{client.Guard(j.Name, token)},
@@ -154,6 +174,8 @@ func (j *Job) checkDue(s state, period int64) error {
 	case j.periodOf(s.started) > j.periodOf(s.now) && s.started.Sub(s.now) > 2*Tolerance: // or the job would silently stop running
 		return fmt.Errorf("the last start (%s) is later than the leader's clock (%s); correct the servers' clocks, and delete the key %s if its time is wrong",
 			s.started.Format(time.RFC3339), s.now.Format(time.RFC3339), display.Printable(j.key()))
+	case s.now.Sub(s.started) > min(Tolerance, j.Period/2):
+		return &EarlierFiringError{Started: s.started}
 	}
 	return fmt.Errorf("%w, at %s", ErrAlreadyRun, s.started.Format(time.RFC3339))
 }

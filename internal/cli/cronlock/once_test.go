@@ -140,3 +140,41 @@ func TestClaimFailures(t *testing.T) {
 		}
 	})
 }
+
+// The calendar's days and months are no multiples of a period, but every firing has a minute of its own.
+func TestShortDayAndMonth(t *testing.T) {
+	for _, c := range []struct {
+		period, apart time.Duration
+	}{{24 * time.Hour, 23 * time.Hour}, {720 * time.Hour, 28 * 24 * time.Hour}} {
+		started := time.Unix(0, 0).Add(700 * c.period)
+		next := state{started: started, now: started.Add(c.apart)}
+		long, recipe := Job{Period: c.period}, Job{Period: time.Minute}
+		if err := long.checkDue(next, long.periodOf(next.now)); !errors.As(err, new(*EarlierFiringError)) {
+			t.Errorf("period %v, %v later: got %v, want an EarlierFiringError", c.period, c.apart, err)
+		}
+		if err := recipe.checkDue(next, recipe.periodOf(next.now)); err != nil {
+			t.Errorf("period 1m, %v later: %v", c.apart, err)
+		}
+	}
+}
+
+func TestLateStartSparesNextFiring(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := c.Form(nodetest.Shape{Servers: 1})
+		c.CreateStrong("jobs", 1)
+		j := jobAt(t, hosts[0], time.Minute)
+		first := time.Now().Truncate(time.Minute).Add(time.Minute)
+		time.Sleep(time.Until(first))
+		overrun := make(chan error)
+		go func() { overrun <- run(t, j, time.Minute+Tolerance+pollInterval/10) }()
+		time.Sleep(time.Minute + pollInterval/2)
+		if err := run(t, j, 0); !errors.Is(err, client.ErrConflict) {
+			t.Errorf("the previous run ends just after this period: got %v, want ErrConflict", err)
+		}
+		time.Sleep(time.Until(first.Add(2 * time.Minute)))
+		if err := errors.Join(run(t, j, 0), <-overrun); err != nil {
+			t.Errorf("the next firing: %v", err)
+		}
+	})
+}
