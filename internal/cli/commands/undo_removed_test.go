@@ -97,6 +97,7 @@ func TestUndoStopsAtEarlierRemoval(t *testing.T) {
 		agent.expect("keyspace rollback ks --to "+early, codeError, "cannot undo the changes before that; 'meshkv export ks --at")
 		agent.expect("undo ks --since "+early, codeError, `(?s)skip +a .*may have been restored.*incomplete`)
 		server.values("a=bad")
+		agent.expect("keyspace info ks", codeOK, "back, to .*, when an earlier restore had ended")
 		agent.do("undo ks --since " + between)
 		server.values("a=good")
 	})

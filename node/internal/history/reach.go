@@ -41,8 +41,8 @@ func (k *Keeper) extendPastRemoval(reach *client.HistoryReach, l *undolog.Log, r
 		return
 	}
 	if sinceMs, joins := k.joinedSince(rm, r, removed, restoredMs); joins {
-		earlier, _ := removed.RecentReach()
-		reach.Since, reach.Whole = time.UnixMilli(max(sinceMs, earlier.Start.ToMs)), earlier.Whole && sinceMs == 0
+		earlier := reachSince(removed, sinceMs)
+		reach.Since, reach.Whole = time.UnixMilli(earlier.Start.ToMs), earlier.Whole
 		reach.Evicted, reach.Gaps = earlier.Evicted, reach.Gaps+len(earlier.Gaps)
 	}
 }

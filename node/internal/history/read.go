@@ -42,10 +42,11 @@ type reader struct {
 	query    undolog.Query
 	coverage undolog.Coverage // set by the methods that read the log
 
-	removed    *undolog.Log // see Keeper.findRemoved
-	continues  bool         // log has every change since removed, so an undo can read both
-	removedGap string       // explains why it cannot
-	restoredMs int64        // see system.Restore.EndMs
+	removed    *undolog.Log   // see Keeper.findRemoved
+	undoable   *undolog.Reach // the part of removed that an undo can read together with log, or nil
+	continues  bool           // an undo from the page's time can read both logs
+	removedGap string         // explains why it cannot
+	restoredMs int64          // see system.Restore.EndMs
 }
 
 // read fills p. For an eventual keyspace, the error matches client.ErrNotFound if this node does not
@@ -100,9 +101,8 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 	c.Whole = c.Whole && !followsRemoval(idOf(cmp.Or(r.query.Predecessor, r.log)))
 	switch {
 	case r.removed == nil, r.removed == r.log, r.query.Predecessor != nil:
-	case r.continues && r.call.Op == client.OpChangesSince: // the next pages read r.removed
-		earlier, _ := r.removed.RecentReach() // findRemoved has just read it
-		c = c.Continuing(earlier, r.start.AtMs)
+	case r.undoable != nil && r.call.Op == client.OpChangesSince: // the next pages read r.removed
+		c = c.Continuing(*r.undoable, r.start.AtMs)
 	case len(c.Gaps) == 1 && !r.continues:
 		c.Gap = r.removedGap
 	}
@@ -239,7 +239,7 @@ func (r *reader) addVisible(c undolog.Change) {
 	change := client.PastChange{Key: c.Key, Time: time.UnixMilli(c.AtMs), Old: old, New: updated, Client: name, Origin: r.nodeOf(c.Author, c.Writer)}
 	change.RestoresKeyspace = marked && r.restoresKeyspace(c.Author, func(atMs int64) bool { return c.AtMs < atMs })
 	change.Late = c.Late
-	change.RemovesKeyspace = r.continues && r.log == r.removed && c.Removal
+	change.RemovesKeyspace = r.undoable != nil && r.log == r.removed && c.Removal
 	written := after.Version != before.Version && (old == nil || !after.Modified.Before(before.Modified))
 	if c.Author.Node == "" && after.Origin != "" && written {
 		change.Origin = after.Origin

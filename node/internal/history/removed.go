@@ -113,6 +113,9 @@ func (k *Keeper) findRemoved(r *reader) {
 	if reach, ok := r.log.Reach(); ok {
 		sinceMs, joins := k.joinedSince(rm, reach, removed, restoredMs)
 		r.continues = joins && r.start.AtMs >= sinceMs
+		if joins {
+			r.undoable = new(reachSince(removed, sinceMs))
+		}
 	}
 }
 
@@ -151,13 +154,25 @@ func (k *Keeper) joinedSince(rm *client.RemovedKeyspace, reach undolog.Reach, re
 	}
 	// If the removed keyspace was restored too, an undo must not delete the keys that this has created.
 	if earlier, restored := k.cfg.Registry.Restored(removed.Name()); restored {
-		return earlier.EndMs + restoreSlackMs, earlier.EndMs != 0
+		sinceMs = earlier.EndMs + restoreSlackMs
+		return sinceMs, earlier.EndMs != 0 && sinceMs < rm.At.UnixMilli()
 	}
 	if followsRemoval(idOf(removed)) || rm.Mode == client.ModeStrong && rm.Generation > 1 {
 		earlier, _ := removed.RecentReach() // predecessorOf has just read it
 		return earlier.Start.ToMs, true
 	}
 	return 0, true
+}
+
+// reachSince returns the part of a removed keyspace's log that an undo can read, given the result of joinedSince.
+func reachSince(removed *undolog.Log, sinceMs int64) undolog.Reach {
+	r, _ := removed.RecentReach() // predecessorOf has just read it
+	r.Whole = r.Whole && sinceMs == 0
+	if sinceMs > r.Start.ToMs {
+		r.Start, r.Evicted = undolog.Gap{ToMs: sinceMs, Reason: "an earlier restore had ended"}, false
+		r.Gaps = slices.DeleteFunc(slices.Clone(r.Gaps), func(g undolog.Gap) bool { return g.ToMs <= sinceMs })
+	}
+	return r
 }
 
 // restoreSlackMs allows for the replication of a restore's last writes, and for clocks that differ.
