@@ -173,6 +173,18 @@ func (s ServiceCatalog) Local(ctx context.Context) (ServiceResult, error) {
 	return s.query(ctx, ServiceLocal, nil)
 }
 
+// Recheck returns the node's Instances of one service, to judge a change that was made maxAge ago.
+// Each of an instance's own checks has the status of its latest result, which for a TTL check is its
+// latest update. The status is empty if that result began before the change, or is a failure that
+// FailuresBeforeCritical still tolerates.
+//
+// Recheck also makes the node probe the service, at most once a second, so call it repeatedly. The
+// failure of such a probe does not change the catalog. A node of version 0.5 or earlier returns ErrBadRequest.
+func (s ServiceCatalog) Recheck(ctx context.Context, service string, maxAge time.Duration) (ServiceResult, error) {
+	call := &ServiceCall{Kind: ServiceRecheck, Query: ServiceQuery{Service: service}, MaxAge: maxAge}
+	return documentOf[ServiceResult](s.caller.Call(ctx, &Call{Op: OpQueryServices, Service: call}))
+}
+
 func (s ServiceCatalog) change(ctx context.Context, c ServiceCall) error {
 	_, err := s.caller.Call(ctx, &Call{Op: OpChangeServices, Service: &c})
 	return err
@@ -205,6 +217,7 @@ const (
 	ServiceNames     ServiceCallKind = "names"
 	ServiceNodes     ServiceCallKind = "nodes"
 	ServiceLocal     ServiceCallKind = "local"
+	ServiceRecheck   ServiceCallKind = "recheck"
 )
 
 // A ServiceCall holds the arguments of one method of [ServiceCatalog]. The native
@@ -222,5 +235,6 @@ type ServiceCall struct {
 	Text    string          `json:"text,omitempty"` // the reason for maintenance, or a check's output
 	Query   ServiceQuery    `json:"query,omitzero"`
 
-	Meta map[string]string `json:"meta,omitempty"` // the argument of [Client.UpdateMeta]
+	Meta   map[string]string `json:"meta,omitempty"`    // the argument of [Client.UpdateMeta]
+	MaxAge time.Duration     `json:"max_age,omitempty"` // the argument of [ServiceCatalog.Recheck]
 }

@@ -50,6 +50,8 @@ func (c *Catalog) Call(ctx context.Context, call *client.Call) (r client.Reply, 
 	case call.Service.Kind == client.ServiceLocal:
 		node, instances := c.registry.local(c.cfg.Self, call.Service.Service)
 		r.Document = client.ServiceResult{Index: 1, Nodes: []client.ServiceNode{node}, Instances: instances}
+	case call.Service.Kind == client.ServiceRecheck:
+		r.Document = client.ServiceResult{Index: 1, Instances: c.registry.recheck(c.cfg.Self, call.Service.Query.Service, call.Service.MaxAge)}
 	default:
 		r.Document, err = c.query(ctx, call.Service.Kind, call.Service.Query)
 	}
@@ -62,7 +64,7 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 	case call.Kind == client.ServiceRegister && call.Service != nil:
 		s, err := prepare(allow, *call.Service)
 		if err == nil {
-			err = c.cfg.CheckMemory()
+			err = c.checkMemory()
 		}
 		if err == nil {
 			err = c.prepareWrite()
@@ -77,7 +79,7 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 		}
 		check, err := normalizeCheck(*call.Check)
 		if err == nil && call.ID == "" {
-			err = cmp.Or(c.cfg.CheckMemory(), c.prepareWrite())
+			err = cmp.Or(c.checkMemory(), c.prepareWrite())
 		}
 		if err != nil {
 			return err
@@ -107,6 +109,21 @@ func (c *Catalog) change(allow Authorizer, call *client.ServiceCall) error {
 		return r.updateCheck(allow, call.ID, call.Status, call.Text)
 	}
 	return invalid("the change %.40q to the service catalog is unknown or lacks its definition", call.Kind)
+}
+
+// reservedServices is how many instances a node accepts even at its memory limit, so that other
+// data cannot stop discovery. maxDefinition bounds the size of each.
+const reservedServices = 64
+
+// checkMemory returns an error if the node has no memory for a registration.
+func (c *Catalog) checkMemory() error {
+	c.registry.mu.Lock()
+	registered := len(c.registry.entries)
+	c.registry.mu.Unlock()
+	if registered < reservedServices {
+		return nil
+	}
+	return c.cfg.CheckMemory()
 }
 
 // Hold registers s until release is called. The caller must call release at most once.
@@ -181,6 +198,9 @@ func topicOf(kind client.ServiceCallKind, q *client.ServiceQuery) (topicID, erro
 func QueriedService(call *client.ServiceCall) (string, error) {
 	if call.Kind == client.ServiceLocal {
 		return "", nil
+	}
+	if call.Kind == client.ServiceRecheck {
+		return strings.ToLower(call.Query.Service), nil
 	}
 	id, err := topicOf(call.Kind, &call.Query)
 	if id.kind != serviceKind {

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -156,6 +157,7 @@ func (r *registry) updateCheck(allow Authorizer, checkID string, status client.C
 		return invalid("check %q has no TTL: the node runs it and determines its status", checkID)
 	}
 	r.restartTTL(c)
+	c.latest.record(time.Now(), status, output)
 	r.observe(c, status, output)
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // checkState is the status of a check, and the history that decides its next status.
@@ -51,6 +50,9 @@ type check struct {
 	script    Script // nil unless def is a script check
 	serviceID string
 
+	latest latestResult
+	demand chan struct{} // requests an extra probe; nil for a TTL check
+
 	stopProbing context.CancelFunc // nil for a TTL check
 	expiry      deadline           // when the TTL runs out
 	removal     deadline           // when the service is deregistered for being critical
@@ -86,7 +88,7 @@ func (r *registry) startCheck(c *check) {
 		return
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	c.stopProbing = cancel
+	c.stopProbing, c.demand = cancel, make(chan struct{}, 1)
 	r.probes++
 	r.probing.Go(func() { r.runProbes(ctx, c) })
 }
@@ -104,25 +106,49 @@ func (r *registry) stopCheck(c *check) {
 
 // runProbes probes at once, so that a new instance gets traffic soon, and then at every
 // interval. The second probe comes early by a random amount, so that the checks of a node
-// that has restarted do not stay in step.
+// that has restarted do not stay in step. In between, it runs the extra probes of recheck.
 func (r *registry) runProbes(ctx context.Context, c *check) {
+	r.runProbe(ctx, c, false)
+	due := time.NewTimer(c.def.Interval - rand.N(c.def.Interval/2))
+	defer due.Stop()
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case <-c.demand:
+			r.runProbe(ctx, c, true)
+		case <-due.C:
+			r.runProbe(ctx, c, false)
+			due.Reset(c.def.Interval)
+		}
+	}
+}
+
+// runProbe probes once. An extra probe can only improve the published status, because a failure
+// during a restart of the service would otherwise last for a whole interval.
+func (r *registry) runProbe(ctx context.Context, c *check, extra bool) {
+	began := time.Now()
 	report := func(status client.CheckStatus, output string) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if ctx.Err() == nil {
-			r.metrics.probes[status].Inc()
-			r.observe(c, status, output)
-		}
-	}
-	for pause := c.def.Interval - rand.N(c.def.Interval/2); ; pause = c.def.Interval {
-		if c.script == nil {
-			report(probe(ctx, r.dial, &c.def))
-		} else {
-			runScript(ctx, c.script, c.def.Timeout, report)
-		}
-		if wait.Sleep(ctx, pause) != nil {
+		if ctx.Err() != nil {
 			return
 		}
+		r.metrics.probes[status].Inc()
+		c.latest.record(began, status, output)
+		if !extra || status == client.CheckPassing && c.status != status {
+			r.observe(c, status, output)
+		} else if status == client.CheckCritical {
+			c.successes = 0
+		}
+		select {
+		case <-c.demand: // it arrived during this probe
+		default:
+		}
+	}
+	if c.script == nil {
+		report(probe(ctx, r.dial, &c.def))
+	} else {
+		runScript(ctx, c.script, c.def.Timeout, report)
 	}
 }
 

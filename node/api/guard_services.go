@@ -65,6 +65,8 @@ func (s *permissions) decideServiceCall(c *client.Call) error {
 		return nil // the catalog rejects the call
 	case c.Service.Kind == client.ServiceLocal && s.allowsAnyKey(trust.Write, client.ServicesKeyspace):
 		return nil
+	case c.Service.Kind == client.ServiceRecheck && s.allowsService(trust.Write, c.Service.Query.Service):
+		return nil
 	}
 	service, invalid := services.QueriedService(c.Service)
 	if invalid != nil {
