@@ -2,6 +2,7 @@ package supervisor
 
 import (
 	"context"
+	"io"
 	"os/exec"
 	"runtime"
 	"syscall"
@@ -17,11 +18,24 @@ const outputDelay = time.Second
 // done, and when this process dies. Unlike [Run], it may be called concurrently.
 func Capture(ctx context.Context, args []string, limit int) (code int, output string, err error) {
 	out := &headWriter{limit: limit}
+	code, err = CaptureTo(ctx, args, out, nil)
+	if err != nil {
+		return 0, "", err
+	}
+	return code, string(out.head), nil
+}
+
+// CaptureTo is like [Capture], but writes all output to out. If adjust is not nil, it may change the
+// command before the start.
+func CaptureTo(ctx context.Context, args []string, out io.Writer, adjust func(*exec.Cmd)) (code int, err error) {
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr, cmd.WaitDelay = out, out, childAttributes(), outputDelay
 	cmd.Cancel = func() error {
 		(&processGroup{id: cmd.Process.Pid}).signal(syscall.SIGKILL)
 		return nil
+	}
+	if adjust != nil {
+		adjust(cmd)
 	}
 	// Without /bin/sh there is no watchdog. The command then gets only the parent-death signal.
 	dog, noDog := startWatchdog(0)
@@ -31,7 +45,7 @@ func Capture(ctx context.Context, args []string, limit int) (code int, output st
 	runtime.LockOSThread() // the parent-death signal fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
-		return 0, "", err
+		return 0, err
 	}
 	group := processGroup{id: cmd.Process.Pid}
 	if noDog == nil {
@@ -41,13 +55,13 @@ func Capture(ctx context.Context, args []string, limit int) (code int, output st
 	group.signal(syscall.SIGKILL)
 	group.reapOrphans()
 	if cmd.ProcessState == nil {
-		return 0, "", err
+		return 0, err
 	}
 	status := cmd.ProcessState.Sys().(syscall.WaitStatus)
 	if !cmd.ProcessState.Success() && ctx.Err() != nil {
-		return 0, "", ctx.Err()
+		return 0, ctx.Err()
 	}
-	return shellExitCode(status), string(out.head), nil
+	return shellExitCode(status), nil
 }
 
 // A headWriter keeps the first bytes that are written to it, and discards the rest.
