@@ -7,7 +7,7 @@ import { html } from './html.js'
 import { age, count, decodeBase64, plural } from './text.js'
 
 const root = '~meshkv/files/'
-const format = 1
+const formats = [1, 2]
 const pollIntervalMs = 2000
 const maxKeyspaces = 50
 const maxDirectories = 20
@@ -39,7 +39,7 @@ async function directoryNames(keyspace) {
 function decode(entry) {
   try {
     const record = JSON.parse(new TextDecoder().decode(decodeBase64(entry.value ?? '')))
-    return record.format === format ? record : null
+    return formats.includes(record.format) ? record : null
   } catch {
     return null
   }
@@ -48,12 +48,17 @@ function decode(entry) {
 /** Applies the rules of Host.Describe in internal/cli/files/plan. @param {SyncHost} host @param {Push[]} pushes @returns {[string, string?]} */
 function describe({ name, online, report }, pushes) {
   const due = pushes.find((p) => p.state === 'complete' || p.state === 'staged' && p.hosts?.includes(name))
-  if (!online) return ['unreachable', 'sync is not running, or its node is down or cut off']
+  if (!online && !report.once) return ['unreachable', 'sync is not running, or its node is down or cut off']
   if (report.skipped) return [report.failed ? 'failed' : 'waiting', `push ${report.skipped}: ${report.reason}`]
-  if (report.verifying) return ['verifying', 'waiting for the service to stay healthy']
+  if (report.verifying) return ['verifying', report.unhealthy || 'waiting for health results from after the reload to stay good']
+  if (due?.state === 'staged' && due.id === report.expired) return ['pending', `its clock is ahead of the pusher's, so it takes push ${due.id} for abandoned; synchronize the clocks`]
   if (due && due.id !== report.live) return ['pending', report.warning || `push ${due.id} is not applied yet`]
-  return ['ok', report.warning]
+  if (report.modified) return ['modified', report.warning]
+  return ['ok', report.warning || (report.once ? "as of its last 'sync --once'" : '')]
 }
+
+/** Reports whether a host's node has left the cluster. @param {SyncHost} host */
+const departed = ({ online, report }) => !online && report.node && cluster.members.length > 0 && !cluster.members.some((m) => m.name === report.node)
 
 /** @param {string} keyspace @param {string} name @returns {Promise<Directory>} */
 async function fetchDirectory(keyspace, name) {
@@ -73,7 +78,7 @@ async function fetchDirectory(keyspace, name) {
       if (kind === 'report') host.report = decode(entry) ?? { warning: 'cannot read the report' }
       byName.set(hostName, host)
     }
-    const hosts = [...byName.values()].map((host) => {
+    const hosts = [...byName.values()].filter((host) => !departed(host)).map((host) => {
       const [state, detail] = describe(host, pushes)
       return { name: host.name, live: host.report.live, state, detail }
     })

@@ -30,7 +30,7 @@ type format struct {
 	files  string   // a regular expression for the format's paths in a data directory
 	json   []string // the declarations that are stored as JSON
 	binary []string // the declarations that a codec of our own stores
-	// ignores matches the JSON fields that belong to the format "description". The readers of this
+	// ignores matches the JSON fields that belong to another format, such as "description". The readers of this
 	// number skip them.
 	ignores string
 	layout  string // a regular expression for a whole file, if no declaration describes it
@@ -68,9 +68,10 @@ var formats = []format{
 		json: []string{"internal/services.storedDefinition"}},
 	{name: "net-state", number: "internal/containernet.stateFormat", json: []string{"internal/containernet.State"}},
 	{name: "net-peers", number: "internal/containernet.rosterFormat", json: []string{"internal/containernet.roster"}},
-	{name: "files-push", number: "internal/cli/files/plan.Format",
+	{name: "files-push", number: "internal/cli/files/plan.LinkFormat",
 		json: []string{"internal/cli/files/plan.Push", "internal/cli/files/plan.Index", "internal/cli/files/plan.Report", "internal/cli/files/plan.ChunkBytes*"}},
-	{name: "files-state", number: "internal/cli/files/livedir.stateFormat", json: []string{"internal/cli/files/livedir.State"}},
+	{name: "files-state", number: "internal/cli/files/livedir.stateFormat", ignores: `^\.live\.erased `, json: []string{"internal/cli/files/livedir.State"}},
+	{name: "files-copy", number: "internal/cli/files/livedir.ledgerFormat", json: []string{"internal/cli/files/livedir.ledger"}},
 
 	{name: "finished-erasures", number: "node/internal/erasure.recordFormat", files: `erased`,
 		json: []string{"node/internal/erasure.record", "node/internal/erasure.replicaKinds"}},

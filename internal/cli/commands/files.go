@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
 	"time"
@@ -24,11 +23,12 @@ const filesTimeoutUsage = "give up if the node does not answer a request within 
 
 func (a *app) filesCommand() *cobra.Command {
 	return parentCommand("files", "Distribute a directory to every host",
-		a.filesPushCommand(), a.filesSyncCommand(), a.filesStatusCommand(), a.filesHistoryCommand(), a.filesRollbackCommand())
+		a.filesPushCommand(), a.filesSyncCommand(), a.filesStatusCommand(), a.filesHistoryCommand(), a.filesRollbackCommand(),
+		filesPruneCommand(a), filesEraseCommand(a))
 }
 
 // withFiles calls fn with the published directory KS/NAME. --timeout limits each request.
-func (a *app) withFiles(ctx context.Context, arg string, fn func(*files.Store) error) error {
+func (a *app) withFiles(ctx context.Context, arg string, fn func(*files.Store, remote.Node) error) error {
 	addr, err := files.ParseAddress(arg)
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func (a *app) withFiles(ctx context.Context, arg string, fn func(*files.Store) e
 	if err != nil {
 		return err
 	}
-	return fn(store)
+	return fn(store, c)
 }
 
 func isFilesAddress(arg string) bool {
@@ -67,65 +67,11 @@ func swappedArgs(cmd *cobra.Command, args []string) error {
 		cmd.CommandPath(), display.ShellQuote(args[1]), display.ShellQuote(args[0]))
 }
 
-func (a *app) filesSyncCommand() *cobra.Command {
-	var check, reload, host string
-	var commandTimeout time.Duration
-	cmd := &cobra.Command{
-		Use:   "sync KS/NAME DIR",
-		Short: "Keep a local directory equal to the newest push",
-		Long: "Keep DIR equal to the newest push that is released to this host, until interrupted.\n\n" +
-			"All files switch at once. If the check or the reload fails, the previous files stay or return. Files in DIR\n" +
-			"that sync did not write are never changed. While the node is down, empty or cut off, DIR keeps its files.",
-		Example: "  meshkv files sync deploy/nginx /etc/nginx/site --check 'nginx -t -c $PWD/nginx.conf' --reload 'nginx -s reload'",
-		Args:    exactArgs("KS/NAME", "DIR"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			source, err := files.ParseAddress(args[0])
-			switch err = cmp.Or(err, cmp.Or(a.envErrors...)); { // the root command leaves these to a command with --check
-			case !isFilesAddress(args[0]) && isFilesAddress(args[1]):
-				return swappedArgs(cmd, args)
-			case err != nil:
-				return err
-			case strings.Contains(host, "/") || host != display.Printable(host):
-				return usererr.Usagef("--host %q must be printable, and have no slash", host)
-			case commandTimeout <= 0:
-				return usererr.Usagef("--command-timeout must be positive")
-			}
-			a.signals.handleHangup()
-			return files.Sync(cmd.Context(), files.SyncOptions{
-				Source: source, Dir: args[1], Host: host, Dial: a.dialForSync,
-				Check: files.Shell(check, commandTimeout), Reload: files.Shell(reload, commandTimeout),
-				Logger: slog.New(slog.NewTextHandler(a.stderr, nil)),
-			})
-		},
-	}
-	f := cmd.Flags()
-	f.StringVar(&check, "check", "", "shell command that must succeed before a push goes live; its working directory holds the candidate files")
-	f.StringVar(&reload, "reload", "", "shell command to run in DIR after the files have changed; if it fails, the previous files return")
-	f.DurationVar(&commandTimeout, "command-timeout", 30*time.Second, "kill a check or reload after this long, and count it as failed")
-	f.StringVar(&host, "host", "", "name of this host in stages and in 'files status' (default: the name of the node)")
-	return a.clientFlagsWithTimeout(cmd, dialTimeout, "has no effect: sync waits for its node indefinitely")
-}
-
-// dialForSync looks for the local node again, because its socket may not have existed at the start.
-func (a *app) dialForSync(ctx context.Context) (files.Node, error) {
-	a.preferSocket()
-	c, err := a.dialer().Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	node, ok := c.(files.Node)
-	if !ok {
-		c.Close()
-		return nil, fmt.Errorf("the connection to %s does not support holds", a.addr)
-	}
-	return node, nil
-}
-
 // filesReportCommand completes a command that prints the records of a directory.
 func (a *app) filesReportCommand(cmd *cobra.Command, print func(w *bufio.Writer, snap files.Snapshot) error) *cobra.Command {
 	cmd.Args = exactArgs("KS/NAME")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.withFiles(cmd.Context(), args[0], func(store *files.Store) error {
+		return a.withFiles(cmd.Context(), args[0], func(store *files.Store, _ remote.Node) error {
 			snap, err := store.Snapshot(cmd.Context())
 			switch {
 			case err != nil:
@@ -152,7 +98,7 @@ func (a *app) filesStatusCommand() *cobra.Command {
 	return a.filesReportCommand(&cobra.Command{
 		Use:   "status KS/NAME",
 		Short: "Show which host runs which push, and why not",
-		Long: "Show which push each host runs. The state of a host is ok, pending, verifying, waiting, failed or unreachable.\n\n" +
+		Long: "Show which push each host runs. The state of a host is ok, pending, verifying, waiting, modified, failed or unreachable.\n\n" +
 			"-o json prints one line per host, with the fields host, push, state and detail.",
 		Example: "  meshkv files status deploy/nginx",
 	}, func(w *bufio.Writer, snap files.Snapshot) error {

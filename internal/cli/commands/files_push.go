@@ -10,17 +10,19 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/files"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // pushFlags are the flags that "files push" and "files rollback" share.
 type pushFlags struct {
-	dryRun, diff, yes bool
-	stageList         string
-	stages            []plan.Stage // parsed from stageList
+	dryRun, diff, showPrivate, yes bool
+	stageList                      string
+	files.DraftOptions
 	files.PublishOptions
 }
 
@@ -30,17 +32,21 @@ func (a *app) addPushFlags(cmd *cobra.Command, p *pushFlags) *cobra.Command {
 	f.BoolVar(&p.diff, "diff", false, "print the changed lines of each file")
 	f.StringVar(&p.stageList, "stages", "", "release the push in stages, given as numbers or percentages of all hosts, such as 1,25%,100%")
 	f.StringVar(&p.Service, "service", "", "with --stages: a service that must stay healthy on every host of a stage")
-	f.DurationVar(&p.HealthyFor, "healthy-for", 30*time.Second, "how long --service must stay healthy before the next stage starts; choose more than the interval of its check")
+	f.DurationVar(&p.HealthyFor, "healthy-for", 30*time.Second, "how long --service must stay healthy before the next stage starts")
 	f.DurationVar(&p.Wait, "wait", time.Minute, "how long the hosts may take to apply the push, per stage, in addition to --healthy-for; 0 does not wait, and requires a push without stages")
+	f.BoolVar(&p.showPrivate, "show-private", false, "also print the changed lines of private keys, and of files that not every user may read")
+	f.IntVar(&p.MinHosts, "min-hosts", 0, "publish nothing unless this many hosts are reachable, and fail unless this many apply the push")
 	yesFlag(cmd, &p.yes)
-	disableEnv(cmd, "service", "wait")
+	disableEnv(cmd, "service", "wait", "show-private")
 	cmd.PreRunE = func(*cobra.Command, []string) (err error) {
 		if p.Service == "" {
 			p.HealthyFor = 0
 		}
 		switch {
-		case p.Wait < 0 || p.HealthyFor < 0:
-			return usererr.Usagef("--wait and --healthy-for must not be negative")
+		case p.Wait < 0 || p.HealthyFor < 0 || p.MinHosts < 0:
+			return usererr.Usagef("--wait, --healthy-for and --min-hosts must not be negative")
+		case p.MinHosts > 0 && p.Wait == 0:
+			return usererr.Usagef("--min-hosts requires a positive --wait")
 		case p.Service == "" && f.Changed("healthy-for"):
 			return usererr.Usagef("--healthy-for requires --service")
 		case p.stageList == "" && p.Service != "":
@@ -50,7 +56,7 @@ func (a *app) addPushFlags(cmd *cobra.Command, p *pushFlags) *cobra.Command {
 		case p.Wait == 0:
 			return usererr.Usagef("--stages requires a positive --wait")
 		}
-		if p.stages, err = plan.ParseStages(p.stageList); err != nil {
+		if p.Stages, err = plan.ParseStages(p.stageList); err != nil {
 			return usererr.Usagef("--stages: %v", err)
 		}
 		return nil
@@ -60,14 +66,16 @@ func (a *app) addPushFlags(cmd *cobra.Command, p *pushFlags) *cobra.Command {
 
 func (a *app) filesPushCommand() *cobra.Command {
 	var flags pushFlags
-	return a.addPushFlags(&cobra.Command{
+	var excludes []string
+	cmd := &cobra.Command{
 		Use:   "push DIR KS/NAME",
 		Short: "Publish a directory, and wait for the hosts",
 		Long: "Publish the files in DIR, except for .git and .meshkv, and wait until every reachable host has applied them.\n" +
 			"No server is needed. If the push removes files, the command asks for confirmation on a terminal.\n\n" +
 			"With --stages, the push widens only while every host so far runs it. Otherwise those hosts revert, and the command\n" +
 			"fails with the host's name and output. If this command dies or is cut off, they revert within a minute.\n\n" +
-			"-o json prints the fields push, changes (path, change, diff), stages, sent_chunks, sent_bytes, applied and unreachable.",
+			"-o json prints the fields push, changes (path, change, diff, private), stages, sent_chunks, sent_bytes, applied,\n" +
+			"unreachable, drained and unchanged. Its diff includes private files.",
 		Example: "  meshkv files push ./nginx deploy/nginx --dry-run\n" +
 			"  meshkv files push ./nginx deploy/nginx --stages 1,25%,100% --service web",
 		Args: exactArgs("DIR", "KS/NAME"),
@@ -75,19 +83,22 @@ func (a *app) filesPushCommand() *cobra.Command {
 			if !isDirectory(args[0]) && isFilesAddress(args[0]) && isDirectory(args[1]) {
 				return swappedArgs(cmd, args)
 			}
-			content, err := files.ReadDir(args[0])
+			if err := plan.Excludes(excludes).Validate(); err != nil {
+				return usererr.Usagef("--exclude: %v", err)
+			}
+			content, err := files.ReadDir(args[0], excludes...)
 			if err != nil {
 				return err
 			}
-			if len(content.Private) > 0 {
-				a.note("warning: a push does not keep file modes, so every user of a host can read these private files, " +
-					"unless the mode of the host's directory or the umask of 'files sync' prevents it: " + plan.ListNames(content.Private))
-			}
-			return a.withFiles(cmd.Context(), args[1], func(store *files.Store) error {
-				return a.publishFiles(cmd.Context(), store, content, flags)
+			return a.withFiles(cmd.Context(), args[1], func(store *files.Store, node remote.Node) error {
+				return a.publishFiles(cmd.Context(), store, node, content, flags)
 			})
 		},
-	}, &flags)
+	}
+	cmd.Flags().StringSliceVar(&excludes, "exclude", nil, "omit the files and directories that match these patterns, such as .env,*.bak; a pattern with a slash matches from the top of DIR")
+	cmd.Flags().BoolVar(&flags.IfChanged, "if-changed", false, "if the current push has the same files, publish nothing, and only wait for the hosts to run it")
+	disableEnv(cmd, "exclude")
+	return a.addPushFlags(cmd, &flags)
 }
 
 func (a *app) filesRollbackCommand() *cobra.Command {
@@ -102,13 +113,13 @@ func (a *app) filesRollbackCommand() *cobra.Command {
 		Example: "  meshkv files rollback deploy/nginx\n  meshkv files rollback deploy/nginx --to 3fa1c29e",
 		Args:    exactArgs("KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.withFiles(cmd.Context(), args[0], func(store *files.Store) error {
+			return a.withFiles(cmd.Context(), args[0], func(store *files.Store, node remote.Node) error {
 				content, from, err := store.Load(cmd.Context(), id)
 				if err != nil {
 					return err
 				}
 				fmt.Fprintf(a.stderr, "returning to the files of push %s\n", from.ID)
-				return a.publishFiles(cmd.Context(), store, content, flags)
+				return a.publishFiles(cmd.Context(), store, node, content, flags)
 			})
 		},
 	}
@@ -118,9 +129,10 @@ func (a *app) filesRollbackCommand() *cobra.Command {
 }
 
 type filesChangeJSON struct {
-	Path   string   `json:"path"`
-	Change string   `json:"change"`
-	Diff   []string `json:"diff,omitempty"`
+	Path    string   `json:"path"`
+	Change  string   `json:"change"`
+	Diff    []string `json:"diff,omitempty"`
+	Private bool     `json:"private,omitempty"`
 }
 
 type filesResultJSON struct {
@@ -131,26 +143,32 @@ type filesResultJSON struct {
 	SentBytes   int64             `json:"sent_bytes"`
 	Applied     []string          `json:"applied,omitempty"`
 	Unreachable []string          `json:"unreachable,omitempty"`
+	Drained     []string          `json:"drained,omitempty"`
+	Unchanged   bool              `json:"unchanged,omitempty"`
 }
 
-func (a *app) publishFiles(ctx context.Context, store *files.Store, content *files.Content, flags pushFlags) error {
+func (a *app) publishFiles(ctx context.Context, store *files.Store, node client.Caller, content *files.Content, flags pushFlags) error {
 	a.signals.handleHangup()
-	draft, err := store.Prepare(ctx, content, flags.stages)
+	draft, err := store.Prepare(ctx, content, flags.DraftOptions)
 	if err != nil {
 		return err
 	}
-	doc := filesResultJSON{Changes: []filesChangeJSON{}, Stages: draft.Rollout.Stages, Unreachable: draft.Unreachable}
+	a.note(draft.Notes...)
+	if warning := store.MemoryWarning(ctx, node, draft); warning != "" {
+		a.note("warning: " + warning)
+	}
+	doc := filesResultJSON{Changes: []filesChangeJSON{}, Stages: draft.Rollout.Stages, Unreachable: draft.Unreachable, Drained: draft.Drained, Unchanged: draft.Unchanged}
 	for _, c := range draft.Changes {
 		change := filesChangeJSON{Path: c.Path, Change: c.Kind()}
 		if flags.dryRun || flags.diff {
-			if change.Diff, err = store.Diff(ctx, draft, c); err != nil {
+			if change.Diff, change.Private, err = store.Diff(ctx, draft, c); err != nil {
 				return err
 			}
 		}
 		doc.Changes = append(doc.Changes, change)
 	}
 	if a.output == formatTable {
-		if err := a.printFileChanges(doc.Changes); err != nil {
+		if err := a.printFileChanges(doc.Changes, flags.showPrivate); err != nil {
 			return err
 		}
 	}
@@ -161,6 +179,9 @@ func (a *app) publishFiles(ctx context.Context, store *files.Store, content *fil
 		}
 	}
 	reportUnreachable(doc.Unreachable)
+	if len(doc.Drained) > 0 {
+		progress("in maintenance, and left to take the push when it completes: " + plan.ListNames(doc.Drained))
+	}
 	if flags.dryRun {
 		for i := range doc.Stages {
 			progress(draft.Rollout.Describe(i))
@@ -179,22 +200,36 @@ func (a *app) publishFiles(ctx context.Context, store *files.Store, content *fil
 		return err
 	}
 	reportUnreachable(r.Lost)
+	return printPushResult(a, doc, r, flags.Wait > 0)
+}
+
+func printPushResult(a *app, doc filesResultJSON, r files.Result, waited bool) error {
+	doc.Drained = append(doc.Drained, r.Drained...)
 	doc.Unreachable = slices.Sorted(slices.Values(slices.Concat(doc.Unreachable, r.Lost)))
 	doc.Push, doc.SentChunks, doc.SentBytes, doc.Applied = r.Push.ID, r.SentChunks, r.SentBytes, r.Applied
 	text := fmt.Sprintf("push %s: %s, %s sent", r.Push.ID, display.Plural(r.Push.Files, "file"), display.Size(r.SentBytes))
-	if flags.Wait > 0 && len(r.Applied)+len(doc.Unreachable) == 0 {
-		a.note("no host syncs this directory yet; check its name, or start 'meshkv files sync' on the hosts")
+	if doc.Unchanged {
+		text = "nothing pushed: push " + r.Push.ID + " has the same files"
 	}
-	if flags.Wait > 0 {
-		text += fmt.Sprintf(", live on %d of %s", len(r.Applied), display.Plural(len(r.Applied)+len(doc.Unreachable), "host"))
+	hosts := len(r.Applied) + len(doc.Unreachable) + len(doc.Drained)
+	if waited && hosts == 0 {
+		a.note("no host syncs this directory yet; check its name, or start 'meshkv files sync' on the hosts; --min-hosts makes this an error")
+	} else if waited && 2*len(doc.Unreachable) >= hosts {
+		a.note("at least half of the hosts are unreachable; --min-hosts makes this an error")
+	}
+	if waited {
+		text += fmt.Sprintf(", live on %d of %s", len(r.Applied), display.Plural(hosts, "host"))
 	}
 	return a.printDone(doc, r.Push.ID, text)
 }
 
-func (a *app) printFileChanges(changes []filesChangeJSON) error {
+func (a *app) printFileChanges(changes []filesChangeJSON, showPrivate bool) error {
 	return a.buffered(func(w *bufio.Writer) error {
 		for _, c := range changes {
 			fmt.Fprintf(w, "%-7s %s\n", c.Change, display.Printable(c.Path))
+			if c.Private && !showPrivate {
+				c.Diff = []string{"private; --show-private prints the changes"}
+			}
 			for _, line := range c.Diff {
 				fmt.Fprintln(w, "  "+display.Printable(strings.ReplaceAll(line, "\t", "    ")))
 			}

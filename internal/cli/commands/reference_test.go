@@ -86,7 +86,7 @@ func sharedFlagGroups(t *testing.T, root *cobra.Command) []flagGroup {
 		group("Other shared flags", "undo --timeout --yes", "net run --state-dir --log-format"),
 		group("", "lock --grace --timeout --ttl"),
 		group("", "service run --address --check-http --check-interval --check-tcp --check-timeout --check-ttl --meta --port --tag"),
-		group("", "files push --diff --dry-run --healthy-for --service --stages --timeout --wait"),
+		group("", "files push --diff --dry-run --healthy-for --min-hosts --service --show-private --stages --timeout --wait"),
 	}
 }
 

@@ -51,6 +51,8 @@ var (
 		"keyspace restore":     "reports the numbers of keys put",
 		"copy-redis":           "reports that the destination had keys",
 		"erase":                "reports the key and the nodes",
+		"files erase":          "reports the path and the number of pushes",
+		"files prune":          "reports the number of pushes",
 		"hold":                 "reports that it replaced a value",
 		"log append":           "drops only the entries that exceed the log's cap, which is the purpose of a log",
 		"log cap":              "reports the number of dropped entries",
@@ -248,6 +250,8 @@ var confirmations = []safetyCase{
 	{[]string{"put old/a 1", "keyspace rm old", "put old/a 2"}, "keyspace restore old --wins backup", "overwrite"},
 	{[]string{"files push $DIR deploy/web"}, "files push $LESS deploy/web", "removes 1 file"},
 	{[]string{"files push $LESS deploy/db", "files push $DIR deploy/db"}, "files rollback deploy/db --to $FIRST", "removes 1 file"},
+	{nil, "files erase deploy/db .env", "cannot be undone"},
+	{nil, "files prune deploy/db", "deletes the old pushes"},
 	{nil, "net rm shop", "removes the network shop"},
 	{nil, "salvage $OUT", "replaces it"},
 }

@@ -13,8 +13,7 @@ var errNoConnection = errors.New("the node is not reachable")
 // An incompleteError means that the chunks of a push could not be read. That is no fault of the push.
 type incompleteError struct{ error }
 
-// A harmError means that a push went live and failed. Sync tries such a push again only
-// on a host that has no files.
+// A harmError means that a push went live and failed. Another attempt may disturb the service again.
 type harmError struct{ error }
 
 // apply makes a push live. After an error, the previous push is live, or State.Switching is
@@ -29,6 +28,7 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 			return err
 		}
 	}
+	defer s.hashFiles()
 	state.Switching, s.discarded = true, ""
 	if err := s.dir.Save(state); err != nil {
 		return err
@@ -56,31 +56,55 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 		return incompleteError{errNoConnection}
 	}
 	previous := s.dir.Read(s.dir.State().Live.ID)
-	chunks := previous.Chunks
-	if err := s.conn.fetch(ctx, chunks, p.Index); err != nil {
-		return incompleteError{err}
-	}
-	index, err := plan.DecodeIndex(chunks.Join(p.Index))
+	index, err := s.download(ctx, p, previous.Chunks)
 	if err != nil {
 		return err
 	}
+	if err := s.dir.Build(p.ID, index, previous.Chunks, previous); err != nil {
+		return err
+	}
+	return s.check(ctx, p)
+}
+
+// download returns the index of a push, and completes chunks with its contents.
+func (s *syncer) download(ctx context.Context, p plan.Push, chunks plan.Chunks) (index plan.Index, _ error) {
+	if err := s.conn.fetch(ctx, chunks, p.Index); err != nil {
+		return index, incompleteError{err}
+	}
+	index, err := plan.DecodeIndex(chunks.Join(p.Index))
+	if err != nil {
+		return index, err
+	}
 	if err := s.conn.fetch(ctx, chunks, index.Hashes()); err != nil {
-		return incompleteError{err}
+		return index, incompleteError{err}
 	}
-	if err := index.CheckSizes(chunks); err != nil {
-		return err
-	}
-	if err := s.dir.Build(p.ID, index, chunks, previous); err != nil {
-		return err
+	return index, index.CheckSizes(chunks)
+}
+
+// failsCheck reports whether the check command rejects a stored push.
+func (s *syncer) failsCheck(ctx context.Context, p plan.Push) bool {
+	candidate, err := s.dir.Candidate(p.ID)
+	return err == nil && s.Check(ctx, candidate) != nil && ctx.Err() == nil
+}
+
+func (s *syncer) check(ctx context.Context, p plan.Push) error {
+	if s.Check == nil {
+		return s.dir.Conflicts(p.ID)
 	}
 	candidate, err := s.dir.Candidate(p.ID)
-	if err != nil || s.Check == nil {
+	if err != nil {
 		return err
 	}
-	if err := s.Check(ctx, candidate); err != nil {
-		return fmt.Errorf("the check failed: %w", err)
+	if err = s.Check(ctx, candidate); err == nil {
+		return nil
 	}
-	return nil
+	// A check that reads the live files by mistake would otherwise block the rollback of a broken push.
+	if live := s.dir.State().Live; p.State == plan.Complete && s.history.Restores(p, live) && s.failsCheck(ctx, live) {
+		s.unchecked = p.ID
+		s.Logger.Warn("returning to earlier files despite the check, because it also rejects the live ones", "push", p.ID, "err", err)
+		return nil
+	}
+	return fmt.Errorf("the check failed: %w", err)
 }
 
 // revert undoes a switch that has failed, or that a crash has interrupted.
@@ -94,37 +118,9 @@ func (s *syncer) revert(ctx context.Context) error {
 	return s.dir.Save(state)
 }
 
-// relink restores deleted links at the start. If the live push's tree is gone as well, it
-// forgets that push, so that the push is applied again.
-func (s *syncer) relink() error {
-	state := s.dir.State()
-	switch {
-	case !s.dir.Has(state.Live.ID):
-		state.Live, state.Switching = plan.Push{}, false
-		return s.dir.Save(state)
-	case state.Live.ID == "" || state.Switching:
-		return nil
-	}
-	return s.dir.Switch(state.Live.ID)
-}
-
-// reopenIfDeleted starts over as a restart would, if someone has deleted or moved the directory or its trees.
-func (s *syncer) reopenIfDeleted() error {
-	if s.dir.Intact() {
-		return nil
-	}
-	if err := s.dir.Reopen(); err != nil {
-		return err
-	}
-	if err := s.relink(); err != nil {
-		return err
-	}
-	s.Logger.Warn("the directory or its stored files were deleted on this host; restoring them", "dir", s.dir.Path())
-	return nil
-}
-
 // reload is not interrupted by a shutdown, which would leave the service's state unknown.
 func (s *syncer) reload(ctx context.Context) error {
+	defer func() { s.health = newHealthWatch() }()
 	if s.Reload == nil {
 		return nil
 	}

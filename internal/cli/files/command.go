@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/cli/files/mountns"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
 )
 
@@ -19,18 +23,62 @@ func Shell(line string, timeout time.Duration) Command {
 	if line == "" {
 		return nil
 	}
-	return func(ctx context.Context, dir string) error {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		code, output, err := supervisor.Capture(ctx, []string{"/bin/sh", "-c", `cd "$1" && exec /bin/sh -c "$2"`, "sh", dir, line}, maxReasonBytes)
-		switch output = strings.TrimSpace(output); {
-		case errors.Is(err, context.DeadlineExceeded):
-			return fmt.Errorf("killed after %s", timeout)
-		case err != nil || code == 0:
-			return err
-		case output == "":
-			return fmt.Errorf("exit code %d", code)
-		}
-		return fmt.Errorf("exit code %d: %s", code, output)
+	return func(ctx context.Context, dir string) error { return runShell(ctx, line, dir, timeout, nil) }
+}
+
+// ShellAt is like [Shell], but the command sees its directory at the path at. ShellAt fails if this
+// process cannot create the mount namespace for that.
+func ShellAt(ctx context.Context, line string, timeout time.Duration, at string) (Command, error) {
+	at, err := filepath.Abs(at)
+	if err != nil || line == "" {
+		return nil, err
 	}
+	const probed, probeTimeout = "/dev", 30 * time.Second // unlike at, this directory exists already
+	if err := runShell(ctx, ":", probed, probeTimeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, probed, probed) }); err != nil {
+		return nil, fmt.Errorf("create a mount namespace: %w", err)
+	}
+	return func(ctx context.Context, dir string) error {
+		return runShell(ctx, line, at, timeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, dir, at) })
+	}, nil
+}
+
+func runShell(ctx context.Context, line, dir string, timeout time.Duration, adjust func(*exec.Cmd)) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var out excerpt
+	code, err := supervisor.CaptureTo(ctx, []string{"/bin/sh", "-c", `cd "$1" && exec /bin/sh -c "$2"`, "sh", dir, line}, &out, adjust)
+	switch {
+	case errors.Is(err, context.DeadlineExceeded):
+		err = fmt.Errorf("killed after %s", timeout)
+	case err != nil || code == 0:
+		return err
+	default:
+		err = fmt.Errorf("exit code %d", code)
+	}
+	if output := truncate(string(out)); output != "" {
+		return fmt.Errorf("%w: %s", err, output)
+	}
+	return err
+}
+
+// An excerpt keeps enough of the start and the end of a command's output for truncate.
+type excerpt []byte
+
+func (e *excerpt) Write(p []byte) (int, error) {
+	*e = append(*e, p...)
+	if len(*e) > 2*maxReasonBytes {
+		*e = slices.Delete(*e, maxReasonBytes, len(*e)-maxReasonBytes)
+	}
+	return len(p), nil
+}
+
+// truncate shortens a reason to maxReasonBytes of valid UTF-8. It drops the middle, because some
+// programs print their error first, and others last.
+func truncate(reason string) string {
+	const gap = " [...] "
+	if reason = strings.TrimSpace(reason); len(reason) > maxReasonBytes {
+		half := (maxReasonBytes - len(gap)) / 2
+		reason = reason[:half] + gap + reason[len(reason)-half:]
+	}
+	return strings.ToValidUTF8(reason, "?")
 }

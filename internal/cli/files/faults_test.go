@@ -94,7 +94,7 @@ func (r *faultRun) injectFault() {
 		files, stages := r.next(verdict), []string{"", "1,50%,100%"}[r.rand.IntN(2)]
 		killAfter := time.Duration(r.rand.IntN(300)) * time.Millisecond >> r.rand.IntN(8)
 		if m := r.agents[i*(len(r.agents)-1)]; m.Running() {
-			r.pushers[i] = r.startPush(m, files, stages, PublishOptions{})
+			r.pushers[i] = r.startPush(m, files, stages, pushOptions{})
 			if n == 0 {
 				time.Sleep(killAfter)
 				r.pushers[i].kill()

@@ -33,7 +33,7 @@ func TestReadDir(t *testing.T) {
 	must(t, os.Symlink("sub/file", filepath.Join(dir, "link")))
 	c, err := ReadDir(dir)
 	must(t, err)
-	if f := c.index.Files; len(f) != 2 || f[0].Path != "link" || !f[0].Same(f[1]) || !f[1].Executable {
+	if f := c.index.Files; len(f) != 2 || f[0].Path != "link" || f[0].Link != "sub/file" || !slices.Equal(f[0].Chunks, f[1].Chunks) || f[1].Mode != 0o700 || !f[1].Executable {
 		t.Errorf("got %+v", f)
 	}
 	bad := filepath.Join(dir, "bad")
@@ -41,10 +41,7 @@ func TestReadDir(t *testing.T) {
 		create func() error
 		want   string
 	}{
-		{func() error { return os.Symlink(filepath.Join(writeTree(t, v1), "a"), bad) }, "not part of the push"},
 		{func() error { return os.Symlink(".git/config", bad) }, "not part of the push"},
-		{func() error { return os.Symlink("sub", bad) }, "neither a regular file"},
-		{func() error { return os.Symlink("missing", bad) }, "follow bad"},
 		{func() error { return syscall.Mkfifo(bad, 0o600) }, "neither a regular file"},
 		{func() error { return os.WriteFile(bad, make([]byte, plan.MaxFileBytes+1), 0o600) }, "larger than 16 MiB"},
 	} {
@@ -74,17 +71,14 @@ func TestPushSendsOnlyTheChange(t *testing.T) {
 }
 
 func TestFailedPushLeavesThePreviousFiles(t *testing.T) {
-	runFleet(t, 2, func(t *testing.T, f *fleet) {
+	runLayouts(t, 2, func(t *testing.T, f *fleet) {
 		f.addHosts(f.agents[0])
 		f.push(f.agents[0], v1)
-		wantError(t, f.startPush(f.agents[0], tree{"verdict": "fail check"}, "", PublishOptions{}).wait(), "failed on a1: the check failed: syntax error")
-		wantError(t, f.startPush(f.agents[0], tree{"verdict": "fail reload"}, "", PublishOptions{}).wait(), "failed on a1: the reload failed: cannot bind")
+		wantError(t, f.startPush(f.agents[0], tree{"verdict": "fail check"}, "", pushOptions{}).wait(), "failed on a1: the check failed: syntax error")
+		wantError(t, f.startPush(f.agents[0], tree{"verdict": "fail reload"}, "", pushOptions{}).wait(), "failed on a1: the reload failed: cannot bind")
 		f.addHosts(f.agents[1])
 		nodetest.Settle(time.Minute)
-		f.await(v1, f.hosts[0])
-		if got := f.everLoaded(v1); len(got) != 1 {
-			t.Errorf("%v loaded the first push, which was superseded when a2 started", got)
-		}
+		f.await(v1, f.hosts...) // the new host takes the last push that works
 		snap, err := f.store(f.agents[0]).Snapshot(t.Context())
 		must(t, err)
 		for _, h := range snap.Hosts {
@@ -102,7 +96,7 @@ func TestBrokenServiceStopsAtTheFirstHost(t *testing.T) {
 	runFleet(t, tier.Short(8, 20), func(t *testing.T, f *fleet) {
 		f.addHosts(f.agents...)
 		f.registerServices()
-		health := PublishOptions{Service: "web", HealthyFor: 3 * time.Second}
+		health := pushOptions{Service: "web", HealthyFor: 3 * time.Second}
 		must(t, f.startPush(f.agents[5], v1, "1,25%,100%", health).wait())
 		f.await(v1, f.hosts...)
 
@@ -115,7 +109,7 @@ func TestBrokenServiceStopsAtTheFirstHost(t *testing.T) {
 		job := f.startPush(f.agents[5], broken, "1,25%,100%", health)
 		f.await(broken, f.hosts[0])
 		job.kill()
-		nodetest.Settle(3 * time.Second)
+		nodetest.Settle(plan.HealthGrace + 3*time.Second)
 		if got := f.hosts[0].serving(); !maps.Equal(got, v1) {
 			t.Errorf("the first host serves %v", got)
 		}
@@ -137,7 +131,7 @@ func TestStagedPushNeverWidensWithoutItsPusher(t *testing.T) {
 				f.addHosts(f.agents[:3]...)
 				f.registerServices()
 				f.push(f.agents[3], v1)
-				job := f.startPush(f.agents[3], v2, "1,100%", PublishOptions{Service: "web", HealthyFor: 5 * time.Second})
+				job := f.startPush(f.agents[3], v2, "1,100%", pushOptions{Service: "web", HealthyFor: 5 * time.Second})
 				f.await(v2, f.hosts[0])
 				fault(f, job)
 				if err := job.wait(); strings.Contains(name, "cut off") {
@@ -161,12 +155,12 @@ func TestUnreachableHostTakesOnlyACompletePush(t *testing.T) {
 		f.push(f.agents[2], v1)
 		f.Net.Isolate("a1")
 		nodetest.Settle(30 * time.Second)
-		job := f.startPush(f.agents[2], v2, "1,100%", PublishOptions{})
+		job := f.startPush(f.agents[2], v2, "1,100%", pushOptions{})
 		if err := job.wait(); err != nil || !slices.Equal(job.Applied, []string{"a2", "a3"}) {
 			t.Fatalf("got %v, %v", job.Applied, err)
 		}
-		wantError(t, f.startPush(f.agents[2], tree{"verdict": "fail reload"}, "1,100%", PublishOptions{}).wait(), "failed on a2")
-		wantError(t, f.startPush(f.agents[0], v1, "1,100%", PublishOptions{}).wait(), "unreachable: a2, a3")
+		wantError(t, f.startPush(f.agents[2], tree{"verdict": "fail reload"}, "1,100%", pushOptions{}).wait(), "failed on a2")
+		wantError(t, f.startPush(f.agents[0], v1, "1,100%", pushOptions{}).wait(), "unreachable: a2, a3")
 		f.Net.Heal()
 		f.await(v2, f.hosts...)
 		if n := len(f.hosts[0].loaded); n != 2 {
@@ -185,7 +179,7 @@ func TestPushDoesNotWaitForAHostThatHasJustDied(t *testing.T) {
 				f.push(f.agents[2], v1)
 				f.hosts[0].Crash()
 				began := time.Now()
-				job := f.startPush(f.agents[2], v2, stages, PublishOptions{Wait: 5 * time.Minute})
+				job := f.startPush(f.agents[2], v2, stages, pushOptions{Wait: 5 * time.Minute})
 				err := job.wait()
 				if took := time.Since(began); took > 30*time.Second {
 					t.Errorf("the push took %v", took)
@@ -206,7 +200,7 @@ func TestPushDoesNotWaitForAHostThatHasJustDied(t *testing.T) {
 }
 
 func TestSyncOutlivesItsNode(t *testing.T) {
-	runFleet(t, 2, func(t *testing.T, f *fleet) {
+	runLayouts(t, 2, func(t *testing.T, f *fleet) {
 		f.addHosts(f.agents[0])
 		h := f.hosts[0]
 		first := f.push(f.agents[1], v1)
@@ -242,7 +236,7 @@ func TestSyncOutlivesItsNode(t *testing.T) {
 
 // TestSyncRecoversFromACrashAtEveryStep covers a push that works, and one whose reload fails.
 func TestSyncRecoversFromACrashAtEveryStep(t *testing.T) {
-	runFleet(t, 1, func(t *testing.T, f *fleet) {
+	runLayouts(t, 1, func(t *testing.T, f *fleet) {
 		// Each push decodes all retained ones.
 		f.retention = tier.Short(plan.Retention{Pushes: 3, Grace: 5 * time.Second}, f.retention)
 		f.addHosts(f.agents...)
@@ -252,10 +246,10 @@ func TestSyncRecoversFromACrashAtEveryStep(t *testing.T) {
 				f.push(h.Machine, v1)
 				next := tree{"a/b": fmt.Sprint(step), "verdict": verdict}
 				h.crashIn.Store(step)
-				job := f.startPush(h.Machine, next, "", PublishOptions{})
+				job := f.startPush(h.Machine, next, "", pushOptions{})
 				nodetest.Settle(500 * time.Millisecond)
 				job.kill()
-				if got := readTree(h.dir); !maps.Equal(got, v1) && !maps.Equal(got, next) {
+				if got := readTree(h.dir); !f.copies && !maps.Equal(got, v1) && !maps.Equal(got, next) {
 					t.Fatalf("a crash at step %d left %v", step, got)
 				}
 				crashed = wait.Closed(h.exited)
@@ -300,15 +294,77 @@ func TestRefusedPushPublishesNothing(t *testing.T) {
 		f.addHosts(f.agents...)
 		m := f.agents[0]
 		f.push(m, v1)
-		wantError(t, f.startPush(m, v2, "100%", PublishOptions{Service: "web"}).wait(), "nothing was published", "web is not registered")
+		wantError(t, f.startPush(m, v2, "100%", pushOptions{Service: "web"}).wait(), "nothing was published", "web is not registered")
 		f.pushToken = f.readToken
-		for _, files := range []tree{v1, v2} { // v1 needs no upload
+		for _, files := range []tree{v1, v2} { // v1 needs only its index
 			for _, stages := range []string{"", "100%"} {
-				wantError(t, f.startPush(m, files, stages, PublishOptions{}).wait(), "nothing was published", "--write config/~meshkv/files/site/pushes/ --write")
+				wantError(t, f.startPush(m, files, stages, pushOptions{}).wait(), "nothing was published", "--write config/~meshkv/files/site/pushes/ --write")
 			}
 		}
 		if snap, err := f.store(m).Snapshot(t.Context()); err != nil || len(snap.Pushes) != 1 {
 			t.Errorf("got %+v, %v", snap.Pushes, err)
+		}
+	})
+}
+
+func TestLinksDoNotPublishWhatIsOutsideThePush(t *testing.T) {
+	dir := writeTree(t, tree{".env": "secret", "sub/file": "x"})
+	outside := filepath.Join(writeTree(t, tree{"a": "secret"}), "a")
+	for name, target := range (tree{"absolute": filepath.Join(dir, "sub/file"), "dangling": "missing", "dir": "sub", "excluded": ".env", "outside": outside}) {
+		must(t, os.Symlink(target, filepath.Join(dir, name)))
+	}
+	c, err := ReadDir(dir, ".env")
+	must(t, err)
+	if got := c.index.NeedsCopy(); len(got) != 4 || len(c.chunks) != 1 || c.index.Files[0].Link != "sub/file" || c.index.Format() != plan.LinkFormat {
+		t.Errorf("got %+v", c.index)
+	}
+	d := &Draft{content: c, snap: Snapshot{Hosts: []plan.Host{{Name: "web-1"}}}}
+	wantError(t, d.checkLayouts(), "dangling, dir, excluded, outside", "web-1")
+}
+
+func TestOldPushesCanBeFreed(t *testing.T) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
+		large := func(seed byte) tree {
+			data := make([]byte, minWarnedBytes)
+			rand.NewChaCha8([32]byte{seed}).Read(data)
+			return tree{"large": string(data)}
+		}
+		for i := range byte(3) {
+			f.push(f.agents[0], large(i))
+		}
+		nodetest.Settle(5 * time.Second)
+		c := f.agents[0].Client(&client.DialOptions{AccessToken: f.pushToken})
+		store, err := Open(t.Context(), c, site, time.Minute)
+		must(t, err)
+		huge := &Draft{content: &Content{chunks: plan.Chunks{"": make([]byte, largeBytes)}}}
+		if got := store.MemoryWarning(t.Context(), c, huge); !strings.Contains(got, "files prune") {
+			t.Errorf("a client that may not read the limits got %q", got)
+		}
+		must(t, store.put(t.Context(), site.chunkKey(plan.Sum(nil)), nil, nil)) // a concurrent upload
+		if freed, err := store.Prune(t.Context(), 1); err != nil || freed.Pushes != 2 || freed.Bytes < 2*minWarnedBytes {
+			t.Errorf("got %+v, %v", freed, err)
+		}
+		_, err = store.getChunk(t.Context(), plan.Sum(nil))
+		must(t, err)
+		f.addHosts(f.agents[0])
+		f.await(large(2), f.hosts...)
+	})
+}
+
+func TestPushWarnsOfASmallReplica(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		m := cluster.Form(nodetest.Shape{Agents: 2})
+		c := m[0].Client(nil)
+		store, err := Open(t.Context(), c, site, time.Minute)
+		must(t, err)
+		must(t, store.put(t.Context(), "key", nil, nil))
+		nodetest.Settle(5 * time.Second)
+		draft := &Draft{content: &Content{chunks: plan.Chunks{"": make([]byte, minWarnedBytes)}}}
+		for _, limit := range []int64{1 << 50, 1 << 20} {
+			m[1].Node.SetMaxMemory(limit)
+			if got := store.MemoryWarning(t.Context(), c, draft); strings.Contains(got, "a2 (") != (limit == 1<<20) {
+				t.Errorf("with the limit %d: got %q", limit, got)
+			}
 		}
 	})
 }

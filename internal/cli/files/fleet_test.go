@@ -11,6 +11,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"sync"
@@ -28,7 +29,7 @@ import (
 var site = Address{"config", "site"}
 
 // A tree maps paths to contents. The file "verdict" tells the emulated service how to
-// behave: "fail check", "hang check", "fail reload" or "break service".
+// behave: "fail check", "hang check", "fail later checks", "fail reload" or "break service".
 type tree = map[string]string
 
 func must(t *testing.T, err error) {
@@ -72,6 +73,7 @@ type fleet struct {
 	hosts                           []*host
 	pushToken, syncToken, readToken string
 	retention                       plan.Retention
+	copies                          bool // new hosts use --copy
 }
 
 // runFleet calls test with agents that do not sync yet.
@@ -101,6 +103,36 @@ func runFleet(t *testing.T, agents int, test func(t *testing.T, f *fleet)) {
 	})
 }
 
+// runLayouts calls runFleet once for each layout.
+func runLayouts(t *testing.T, agents int, test func(t *testing.T, f *fleet)) {
+	for _, layout := range []string{"links", "copies"} {
+		t.Run(layout, func(t *testing.T) {
+			runFleet(t, agents, func(t *testing.T, f *fleet) {
+				f.copies = layout == "copies"
+				test(t, f)
+			})
+		})
+	}
+}
+
+// status returns a line for each host, with its name, condition and detail.
+func (f *fleet) status() (text string) {
+	snap, err := f.store(f.agents[0]).Snapshot(f.t.Context())
+	must(f.t, err)
+	for _, h := range snap.Hosts {
+		condition, detail := h.Describe(snap.Pushes, time.Now())
+		text += fmt.Sprintln(h.Name, condition, detail)
+	}
+	return text
+}
+
+func (f *fleet) wantStatus(pattern string) {
+	f.t.Helper()
+	if got := f.status(); !regexp.MustCompile(pattern).MatchString(got) {
+		f.t.Errorf("got the status %q, want %q", got, pattern)
+	}
+}
+
 func (f *fleet) dial(ctx context.Context, m *nodetest.Machine, token string) (*client.Client, error) {
 	return client.Dial(ctx, m.Host.Addr(7951), &client.DialOptions{AccessToken: token, DialTo: m.Host.DialTCP})
 }
@@ -108,13 +140,16 @@ func (f *fleet) dial(ctx context.Context, m *nodetest.Machine, token string) (*c
 // A host runs sync, and emulates the service "web", which reads the files when it is reloaded.
 type host struct {
 	*nodetest.Machine
-	f          *fleet
-	dir        string
-	crashIn    atomic.Int64 // if positive, sync dies after this many steps on the disk
-	failReload atomic.Bool  // the next reload fails
-	onStep     func()
-	kill       func()
-	exited     chan struct{}
+	f             *fleet
+	dir, stateDir string
+	copies        bool
+	metrics       Metrics
+	down          atomic.Bool  // every reload fails
+	crashIn       atomic.Int64 // if positive, sync dies after this many steps on the disk
+	failReload    atomic.Bool  // the next reload fails
+	onStep        func()
+	kill          func()
+	exited        chan struct{}
 
 	mu     sync.Mutex // protects the fields below
 	loaded []tree     // what each successful reload has read
@@ -122,7 +157,7 @@ type host struct {
 
 func (f *fleet) addHosts(machines ...*nodetest.Machine) {
 	for _, m := range machines {
-		h := &host{Machine: m, f: f, dir: f.t.TempDir(), onStep: func() {}}
+		h := &host{Machine: m, f: f, dir: f.t.TempDir(), stateDir: f.t.TempDir(), copies: f.copies, onStep: func() {}}
 		f.hosts = append(f.hosts, h)
 		h.start()
 	}
@@ -131,6 +166,7 @@ func (f *fleet) addHosts(machines ...*nodetest.Machine) {
 
 func (h *host) start() {
 	h.Disk.Mount(h.dir)
+	h.Disk.Mount(h.stateDir)
 	ctx, cancel := context.WithCancel(context.Background())
 	exited := make(chan struct{})
 	h.exited, h.kill = exited, func() {
@@ -143,7 +179,7 @@ func (h *host) start() {
 		defer close(exited)
 		defer cancel()
 		err := Sync(ctx, SyncOptions{
-			Source: site, Dir: h.dir, Check: h.check, Reload: h.reload,
+			Source: site, Dir: h.dir, Check: h.check, Reload: h.reload, Metrics: &h.metrics,
 			Logger: slog.New(slog.NewTextHandler(h.f.t.Output(), nil)).With("host", h.Name()),
 			Dial: func(ctx context.Context) (Node, error) {
 				c, err := h.f.dial(ctx, h.Machine, h.f.syncToken)
@@ -152,7 +188,7 @@ func (h *host) start() {
 				}
 				return c, nil
 			},
-			Disk: livedir.Options{BeforeStep: func() {
+			Disk: livedir.Options{Copy: h.copies, StateDir: h.stateDir, BeforeStep: func() {
 				if h.onStep(); h.crashIn.Add(-1) == 0 {
 					runtime.Goexit()
 				}
@@ -165,6 +201,9 @@ func (h *host) start() {
 }
 
 func (h *host) check(ctx context.Context, dir string) error {
+	if readTree(h.dir)["verdict"] == "fail later checks" {
+		return errors.New("syntax error in the live files")
+	}
 	switch readTree(dir)["verdict"] {
 	case "fail check":
 		return errors.New("syntax error")
@@ -178,7 +217,7 @@ func (h *host) check(ctx context.Context, dir string) error {
 func (h *host) reload(_ context.Context, dir string) error {
 	time.Sleep(50 * time.Millisecond)
 	files := readTree(dir)
-	if files["verdict"] == "fail reload" || h.failReload.Swap(false) {
+	if files["verdict"] == "fail reload" || h.failReload.Swap(false) || h.down.Load() {
 		return errors.New("cannot bind")
 	}
 	h.mu.Lock()
@@ -230,6 +269,12 @@ func (f *fleet) registerServices() {
 	}
 }
 
+type pushOptions struct {
+	Service          string
+	Wait, HealthyFor time.Duration
+	MinHosts         int
+}
+
 // A pushJob is one run of "meshkv files push".
 type pushJob struct {
 	client *client.Client
@@ -239,7 +284,7 @@ type pushJob struct {
 	err error
 }
 
-func (f *fleet) startPush(m *nodetest.Machine, files tree, stages string, o PublishOptions) *pushJob {
+func (f *fleet) startPush(m *nodetest.Machine, files tree, stages string, o pushOptions) *pushJob {
 	content, err := ReadDir(writeTree(f.t, files))
 	must(f.t, err)
 	var parsed []plan.Stage
@@ -247,7 +292,7 @@ func (f *fleet) startPush(m *nodetest.Machine, files tree, stages string, o Publ
 		parsed, err = plan.ParseStages(stages)
 		must(f.t, err)
 	}
-	o.Wait, o.Retention, o.Progress = cmp.Or(o.Wait, 20*time.Second), f.retention, func(line string) { f.t.Log(line) }
+	publish := PublishOptions{Wait: cmp.Or(o.Wait, 20*time.Second), HealthyFor: o.HealthyFor, Retention: f.retention, Progress: func(line string) { f.t.Log(line) }}
 	ctx, cancel := context.WithCancel(f.t.Context())
 	j := &pushJob{cancel: cancel, done: make(chan struct{})}
 	j.client, err = f.dial(ctx, m, f.pushToken)
@@ -258,10 +303,10 @@ func (f *fleet) startPush(m *nodetest.Machine, files tree, stages string, o Publ
 		store, err := Open(ctx, j.client, site, 10*time.Second)
 		var draft *Draft
 		if err == nil {
-			draft, err = store.Prepare(ctx, content, parsed)
+			draft, err = store.Prepare(ctx, content, DraftOptions{Stages: parsed, Service: o.Service, MinHosts: o.MinHosts})
 		}
 		if j.err = err; err == nil {
-			j.Result, j.err = store.Publish(ctx, draft, o)
+			j.Result, j.err = store.Publish(ctx, draft, publish)
 		}
 	}()
 	return j
@@ -282,7 +327,7 @@ func (j *pushJob) kill() {
 // push makes a plain push that must succeed.
 func (f *fleet) push(m *nodetest.Machine, files tree) Result {
 	f.t.Helper()
-	j := f.startPush(m, files, "", PublishOptions{})
+	j := f.startPush(m, files, "", pushOptions{})
 	must(f.t, j.wait())
 	return j.Result
 }

@@ -15,7 +15,7 @@ import (
 
 var (
 	breaksService = tree{"verdict": "break service"}
-	watchWeb      = PublishOptions{Service: "web", HealthyFor: 5 * time.Second}
+	watchWeb      = pushOptions{Service: "web", HealthyFor: 5 * time.Second}
 )
 
 func TestNewHostRetriesTheNewestPush(t *testing.T) {
@@ -56,7 +56,7 @@ func TestRevertDoesNotWaitForACheck(t *testing.T) {
 		f.registerServices()
 		h := f.hosts[0]
 		f.push(h.Machine, v1)
-		long := PublishOptions{Wait: time.Minute, Service: "web", HealthyFor: time.Minute}
+		long := pushOptions{Wait: time.Minute, Service: "web", HealthyFor: time.Minute}
 		wantError(t, f.startPush(h.Machine, tree{"verdict": "hang check"}, "", long).wait(), "timed out")
 		job := f.startPush(h.Machine, v2, "100%", long)
 		f.await(v2, h)
@@ -76,7 +76,7 @@ func TestRollbackSelectsAPushThatRan(t *testing.T) {
 		m := f.agents[0]
 		want := f.push(m, v1).Push.ID
 		for _, files := range []tree{{"verdict": "fail reload"}, {"verdict": "fail check"}, v2} {
-			t.Log(f.startPush(m, files, "", PublishOptions{}).wait())
+			t.Log(f.startPush(m, files, "", pushOptions{}).wait())
 			if _, got, err := f.store(m).Load(t.Context(), ""); err != nil || got.ID != want {
 				t.Errorf("after %v: got push %s, %v; want %s", files, got.ID, err, want)
 			}
@@ -140,4 +140,47 @@ func TestSyncRebuildsADeletedDirectory(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRollbackPassesACheckThatReadsTheLiveFiles(t *testing.T) {
+	runLayouts(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		m := f.agents[0]
+		f.push(m, v1)
+		f.push(m, tree{"verdict": "fail later checks"})
+		wantError(t, f.startPush(m, v2, "", pushOptions{}).wait(), "in the live files")
+		f.push(m, v1)
+		f.await(v1, f.hosts...)
+	})
+}
+
+func TestPushIsRetriedOnceTheServiceRuns(t *testing.T) {
+	runLayouts(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.down.Store(true)
+		wantError(t, f.startPush(h.Machine, v2, "", pushOptions{}).wait(), "the reload failed")
+		nodetest.Settle(20 * time.Second)
+		h.down.Store(false)
+		f.await(v2, h)
+	})
+}
+
+func TestFailedAdoptionRestoresTheOriginalsOnce(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.copies = true
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		must(t, os.WriteFile(filepath.Join(h.dir, "verdict"), []byte("original"), 0o644))
+		wantError(t, f.startPush(h.Machine, tree{"verdict": "fail reload", "new": ""}, "", pushOptions{}).wait(), "the reload failed")
+		nodetest.Settle(time.Minute)
+		f.await(tree{"verdict": "original"}, h)
+		if len(h.loaded) != 1 {
+			t.Errorf("the service has loaded %v", h.loaded)
+		}
+		f.registerServices()
+		wantError(t, f.startPush(h.Machine, breaksService, "100%", watchWeb).wait(), "502")
+		f.await(tree{"verdict": "original"}, h)
+	})
 }

@@ -61,9 +61,11 @@ type Cluster interface {
 // A Store is a published directory, as one node sees it.
 type Store struct {
 	addr     Address
+	cluster  client.Cluster
 	ks       client.Keyspace
 	services client.ServiceCatalog
 	node     string
+	nodeID   string
 	// timeout limits each call to the node.
 	timeout time.Duration
 }
@@ -87,13 +89,15 @@ func Open(ctx context.Context, c Cluster, addr Address, timeout time.Duration) (
 		return nil, usererr.Usagef("keyspace %s is strong, but files need an eventual keyspace; choose another name", addr.Keyspace)
 	}
 	ks, err := c.Keyspace(ctx, addr.Keyspace)
-	return &Store{addr: addr, ks: ks, services: c.Services(), node: status.Name, timeout: timeout}, err
+	return &Store{addr: addr, cluster: c, ks: ks, nodeID: status.NodeID, services: c.Services(), node: status.Name, timeout: timeout}, err
 }
 
 // A Snapshot holds the records of a directory.
 type Snapshot struct {
 	Pushes plan.History
 	Hosts  []plan.Host // sorted by name
+	// Departed has the hosts whose nodes have left the cluster. Hosts omits them.
+	Departed []plan.Host
 	// Unreadable describes a push record that this version cannot decode, if there is one.
 	Unreadable error
 }
@@ -105,10 +109,16 @@ func (s *Store) Snapshot(ctx context.Context) (snap Snapshot, err error) {
 		return snap, err
 	}
 	hosts, err := s.list(ctx, s.addr.hostsPrefix(), nil)
+	if err != nil {
+		return snap, err
+	}
 	snap.Pushes, snap.Unreadable = s.decodePushes(slices.Values(pushes))
-	snap.Hosts = s.decodeHosts(slices.Values(hosts))
+	snap.Hosts, snap.Departed, err = s.splitDeparted(ctx, s.decodeHosts(slices.Values(hosts)))
 	return snap, err
 }
+
+// reports returns all hosts. That of a departed one still shows which push has worked.
+func (snap Snapshot) reports() []plan.Host { return slices.Concat(snap.Hosts, snap.Departed) }
 
 func (s *Store) decodePushes(entries iter.Seq[client.Entry]) (h plan.History, unreadable error) {
 	for e := range entries {
@@ -136,6 +146,7 @@ func (s *Store) decodeHosts(entries iter.Seq[client.Entry]) (hosts []plan.Host) 
 		case s.addr.onlineKey(name):
 			h.Online = true
 		case s.addr.reportKey(name):
+			h.Origin = e.Origin
 			var err error
 			if h.Report, err = plan.DecodeReport(e.Value); err != nil {
 				h.Report = plan.Report{Warning: "cannot read the report: " + err.Error()}
@@ -227,6 +238,10 @@ func (s *Store) put(ctx context.Context, key string, value []byte, o *client.Put
 	defer cancel()
 	_, err := s.ks.Put(ctx, key, value, o)
 	return err
+}
+
+func (s *Store) putPush(ctx context.Context, p plan.Push) error {
+	return s.put(ctx, s.addr.pushKey(p.ID), p.Encode(), &client.PutOptions{Durable: true})
 }
 
 func (s *Store) delete(ctx context.Context, key string) error {

@@ -1,17 +1,14 @@
 package files
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
@@ -21,8 +18,10 @@ const (
 	idleEvery = 5 * time.Second
 	// healthEvery is how often sync reads the health of a staged push's service.
 	healthEvery = 250 * time.Millisecond
-	// repairEvery is the mean time between checks of the live push's links and chunks.
+	// repairEvery is the mean time between checks of the live push's files and chunks.
 	repairEvery = 30 * time.Second
+
+	readActivity = "read the pushes"
 )
 
 // SyncOptions configure [Sync].
@@ -38,15 +37,13 @@ type SyncOptions struct {
 	Dial   func(context.Context) (Node, error)
 	Logger *slog.Logger
 	Disk   livedir.Options
-}
-
-// A setback is the reason why the host does not run a push.
-type setback struct {
-	push    plan.Push
-	reason  string
-	failed  bool          // false if only chunks are missing
-	delay   time.Duration // before the next attempt; zero if there is none
-	retryAt time.Time
+	// Once makes Sync return as soon as it has applied or rejected the newest complete push. It waits
+	// for the node and the push's data until Timeout has passed, or indefinitely if that is zero.
+	Once    bool
+	Timeout time.Duration
+	// Warning is part of every report. It may be empty.
+	Warning string
+	Metrics *Metrics // may be nil
 }
 
 // A syncer is the state of [Sync]. One goroutine owns it.
@@ -57,34 +54,46 @@ type syncer struct {
 	changed chan struct{}
 
 	setbacks  map[string]setback // by push ID; a restart forgets them, and so retries every push
-	probation plan.Probation     // of the live push
-	verified  bool               // the live push has passed its probation
+	history   plan.History       // as of the current step
+	informed  bool               // history comes from a node that is in sync
+	health    healthWatch
+	modified  []string // the files that differed from the live push when they were last hashed
 	repairAt  time.Time
 	reloadErr error             // of a return to an earlier push, which happens regardless
+	unchecked string            // the last push that went live despite its check
 	discarded string            // describes the last edit that was discarded, until the next push
 	problems  map[string]string // the last error of each activity, so that it is logged once
+
+	applied, rejected int // counts of pushes
 }
 
-// Sync keeps a directory current until ctx is done. It returns an error only if it cannot
-// open the directory; it logs and retries everything else.
-func Sync(ctx context.Context, o SyncOptions) error {
-	dir, err := livedir.Open(o.Dir, o.Source.String(), o.Disk)
-	if err != nil {
+// Sync keeps a directory current until ctx is done. Unless o.Once is set, it returns an error only
+// if it cannot open the directory, and logs and retries everything else.
+func Sync(ctx context.Context, o SyncOptions) (err error) {
+	s := &syncer{SyncOptions: o, changed: make(chan struct{}, 1), health: newHealthWatch(), setbacks: make(map[string]setback), problems: make(map[string]string)}
+	s.Disk.OnDiscard = s.noteDiscard
+	if s.dir, err = livedir.Open(o.Dir, o.Source.String(), s.Disk); err != nil {
 		return err
 	}
-	defer dir.Close()
-	s := &syncer{SyncOptions: o, dir: dir, changed: make(chan struct{}, 1), setbacks: make(map[string]setback), problems: make(map[string]string)}
+	defer s.dir.Close()
 	defer s.disconnect()
-	dir.OnDiscard = s.noteDiscard
-	s.note("restore the links", s.relink())
-	for ctx.Err() == nil {
-		timer := time.NewTimer(s.step(ctx))
+	s.Logger.Info("syncing a directory", "dir", s.dir.Path(), "state", s.dir.Location())
+	s.note("restore the files", s.resume())
+	for began := time.Now(); ctx.Err() == nil; {
+		pause := s.step(ctx)
+		if o.Once && pause > 0 {
+			if over, err := s.outcome(); over || o.Timeout > 0 && time.Since(began) >= o.Timeout {
+				return err
+			}
+		}
 		select {
 		case <-ctx.Done():
 		case <-s.changed:
-		case <-timer.C:
+		case <-time.After(pause):
 		}
-		timer.Stop()
+	}
+	if o.Once {
+		return context.Cause(ctx)
 	}
 	return nil
 }
@@ -104,34 +113,57 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	if ctx.Err() != nil {
 		return 0
 	}
-	history, err := s.refresh()
-	s.note("read the pushes", err)
+	s.informed = s.conn != nil && s.conn.inSync()
+	s.history, err = s.refresh()
+	s.note(readActivity, err)
+	s.eraseSaved()
 	s.observeHealth(ctx)
 
-	state := s.dir.State()
-	target := history.Target(state.Host, state.Live, state.Fallback, s.skips, time.Now())
+	state, target := s.dir.State(), s.target(ctx)
 	if target.ID != state.Live.ID && !s.skips(target.ID) && !state.Switching {
 		if s.skips(state.Live.ID) {
 			s.report(ctx) // stop the rollout before the revert, which may be slow
 		}
 		s.attempt(ctx, target)
+		s.eraseSaved()
 		s.report(ctx)
 		return 0
 	}
+	if !time.Now().Before(s.repairAt) {
+		s.repair(ctx)
+	}
 	s.report(ctx)
-	if !state.Switching && !time.Now().Before(s.repairAt) {
-		s.repairAt = time.Now().Add(repairEvery/2 + rand.N(repairEvery)) // random, so that few hosts repair at once
-		s.note("restore the links", s.repairLinks())
-		if s.conn != nil {
-			s.note("repair the chunks", s.repairChunks(ctx))
+	return s.pause()
+}
+
+// target returns the push that the host should run.
+func (s *syncer) target(ctx context.Context) plan.Push {
+	state := s.dir.State()
+	if s.Once {
+		state.Host = "" // in no stage, because nothing would revert a withdrawn push
+	}
+	// The host's original files are the fallback of the push that has adopted them.
+	mayStay := state.Live.ReleasedTo(state.Host, time.Now()) && !s.skips(state.Live.ID)
+	if !mayStay && state.Live.ID != "" && state.Live.State != plan.Complete && state.Fallback.ID == "" && s.dir.Adopted() && !s.skips("") {
+		return plan.Push{}
+	}
+	target := s.history.Target(state.Host, state.Live, state.Fallback, s.skips, time.Now())
+	current, _ := s.history.Current()
+	var err error
+	if target.ID == state.Live.ID && s.setbacks[current.ID].failed && len(s.history.Missed(state.Live)) > 0 && s.conn != nil {
+		var reports []client.Entry
+		reports, err = s.conn.list(ctx, s.Source.hostsPrefix(), nil)
+		if p, ok := s.history.Substitute(state.Live, s.conn.decodeHosts(slices.Values(reports))); ok && err == nil {
+			target = p
 		}
 	}
-	return s.pause()
+	s.note("read what the other hosts run", err)
+	return target
 }
 
 func (s *syncer) pause() time.Duration {
 	pause := idleEvery
-	if s.conn == nil {
+	if s.conn == nil || s.Once {
 		pause = time.Second
 	}
 	if s.onProbation() {
@@ -147,7 +179,7 @@ func (s *syncer) pause() time.Duration {
 
 func (s *syncer) connect(ctx context.Context) (err error) {
 	if s.conn == nil {
-		if s.conn, err = connect(ctx, &s.SyncOptions, s.changed); err != nil {
+		if s.conn, err = connect(ctx, &s.SyncOptions, s.dir, s.changed); err != nil {
 			return err
 		}
 	}
@@ -179,7 +211,7 @@ func (s *syncer) refresh() (history plan.History, err error) {
 		state.Fallback = plan.Push{}
 	}
 	if state.Host != old.Host || state.Live.Revision != old.Live.Revision || state.Fallback.Revision != old.Fallback.Revision {
-		err = errors.Join(err, s.dir.Save(state))
+		err = errors.Join(err, s.dir.Save(state), s.dir.Prune())
 	}
 	maps.DeleteFunc(s.setbacks, func(id string, b setback) bool {
 		p, known := history.Find(id)
@@ -189,144 +221,4 @@ func (s *syncer) refresh() (history plan.History, err error) {
 		return id != "" && obsolete
 	})
 	return history, err
-}
-
-// skips reports whether a push is out of the question for now.
-func (s *syncer) skips(id string) bool {
-	b, ok := s.setbacks[id]
-	return ok && (b.delay == 0 || time.Now().Before(b.retryAt))
-}
-
-// attempt applies a push, and records the outcome.
-func (s *syncer) attempt(ctx context.Context, p plan.Push) {
-	err := s.apply(ctx, p)
-	s.note("delete old files", s.dir.Prune())
-	switch {
-	case err == nil:
-		delete(s.setbacks, p.ID)
-		s.probation, s.verified = plan.Probation{}, false
-		s.Logger.Info("applied a push", "push", cmp.Or(p.ID, "none"), "files", p.Files)
-	case ctx.Err() == nil:
-		s.setBack(p, err)
-	}
-}
-
-// setBack records why a push cannot run, and schedules the next attempt if that is harmless.
-func (s *syncer) setBack(p plan.Push, err error) {
-	last := s.setbacks[p.ID]
-	b := setback{push: p, reason: truncate(err.Error()), failed: true}
-	switch {
-	case errors.As(err, new(incompleteError)):
-		b.failed, b.delay = false, backoff.Next(last.delay, 20*time.Millisecond, idleEvery)
-	case !errors.As(err, new(harmError)) || s.dir.State().Live.ID == "":
-		b.delay = backoff.Next(last.delay, idleEvery, time.Minute)
-	}
-	b.retryAt = time.Now().Add(b.delay)
-	if s.setbacks[p.ID] = b; b.failed && !last.failed {
-		s.Logger.Warn("rejected a push", "push", p.ID, "err", b.reason)
-	}
-}
-
-func (s *syncer) onProbation() bool {
-	live := s.dir.State().Live
-	return live.StateAt(time.Now()) == plan.Staged && live.Service != "" && !s.skips(live.ID)
-}
-
-// observeHealth rejects a staged push whose service has failed. The host does so by itself, so
-// that it recovers without the pusher.
-func (s *syncer) observeHealth(ctx context.Context) {
-	if !s.onProbation() {
-		return
-	}
-	live := s.dir.State().Live
-	problem, err := "", errNoConnection
-	if s.conn != nil {
-		problem, err = s.conn.serviceProblem(ctx, live.Service)
-	}
-	if s.note("read the health of the service", err); err != nil {
-		s.probation.Interrupt()
-		s.verified = false
-		return
-	}
-	var failed bool
-	if s.verified, failed = s.probation.Observe(problem == "", time.Duration(live.HealthyMs)*time.Millisecond, time.Now()); failed {
-		s.setBack(live, harmError{errors.New(problem)})
-	}
-}
-
-func (s *syncer) report(ctx context.Context) {
-	if s.conn == nil || ctx.Err() != nil {
-		return
-	}
-	live := s.dir.State().Live
-	unverified := live.State == plan.Staged && live.Service != "" && !s.verified
-	r := plan.Report{Format: plan.Format, Live: live.ID, Verifying: unverified}
-	newest := live
-	for _, b := range s.setbacks {
-		if b.push.ID != "" && b.push.Compare(newest) >= 0 {
-			newest, r.Skipped, r.Failed, r.Reason = b.push, b.push.ID, b.failed, b.reason
-		}
-	}
-	if s.reloadErr != nil {
-		r.Warning = truncate("the files were reverted, but the reload failed: " + s.reloadErr.Error())
-	}
-	for _, activity := range slices.Sorted(maps.Keys(s.problems)) {
-		r.Warning = cmp.Or(r.Warning, truncate("cannot "+activity+": "+s.problems[activity]))
-	}
-	r.Warning = cmp.Or(r.Warning, s.discarded)
-	s.note("report", s.conn.publish(ctx, r))
-}
-
-func (s *syncer) repairLinks() error {
-	missing, err := s.dir.Repair()
-	if len(missing) > 0 {
-		s.Logger.Warn("restored files that were deleted on this host", "files", plan.ListNames(missing))
-	}
-	return err
-}
-
-// repairChunks writes the chunks of the live push again, if garbage collection on the other side of
-// a partition has deleted them.
-func (s *syncer) repairChunks(ctx context.Context) error {
-	live := s.dir.State().Live
-	if _, retained := s.conn.pushes.Get(s.Source.pushKey(live.ID)); !retained {
-		return nil
-	}
-	index, err := s.dir.Index(live.ID)
-	if err != nil {
-		return err
-	}
-	stored, err := s.conn.storedChunks(ctx)
-	missing := slices.DeleteFunc(append(index.Hashes(), live.Index...), func(h plan.Hash) bool { _, ok := stored[h]; return ok })
-	if err != nil || len(missing) == 0 {
-		return err
-	}
-	local, chunks := s.dir.Read(live.ID).Chunks, make(plan.Chunks)
-	for _, h := range missing {
-		if local[h] != nil {
-			chunks[h] = local[h]
-		}
-	}
-	restored, err := s.conn.restore(ctx, chunks)
-	if err != nil {
-		return fmt.Errorf("%d chunks of push %s are missing: %w", len(missing), live.ID, err)
-	}
-	s.Logger.Info("restored missing chunks", "push", live.ID, "chunks", restored)
-	return nil
-}
-
-func (s *syncer) noteDiscard(name, savedAs string) {
-	s.Logger.Warn("replaced a file that was edited on this host", "file", name, "saved_as", savedAs)
-	s.discarded = truncate(name + " was edited on this host and has been replaced; the edited copy is " + savedAs)
-}
-
-// note records the outcome of an activity, and logs an error unless it is a repetition.
-func (s *syncer) note(activity string, err error) {
-	switch {
-	case err == nil:
-		delete(s.problems, activity)
-	case s.problems[activity] != err.Error() && !errors.Is(err, context.Canceled):
-		s.problems[activity] = err.Error()
-		s.Logger.Warn("sync has a problem and keeps trying", "activity", activity, "err", err)
-	}
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 	"github.com/meshkv/meshkv/internal/testutil/freeport"
@@ -24,6 +25,9 @@ func TestTutorial(t *testing.T) {
 	nginx, err := exec.LookPath("nginx")
 	if _, noCurl := exec.LookPath("curl"); err != nil || noCurl != nil {
 		t.Skip("SKIPPED, NOT TESTED: nginx or curl is missing; .ci/tools installs them")
+	}
+	if _, err := ShellAt(t.Context(), ":", time.Minute, "/"); err != nil {
+		t.Skip("SKIPPED, NOT TESTED:", err)
 	}
 	binary, err := agents.Binary(t.Context(), t.TempDir())
 	must(t, err)
@@ -78,20 +82,20 @@ type tutorialHost struct {
 
 func newWebHost(t *testing.T, agent *agents.Agent, nginx string) *tutorialHost {
 	h := &tutorialHost{t: t, agent: agent, dir: t.TempDir()}
-	h.env = []string{"PATH=" + h.dir + "/bin:" + os.Getenv("PATH"), "MESHKV_ADDR=" + agent.Addr()}
+	h.env = []string{"PATH=" + h.dir + "/bin:" + os.Getenv("PATH"), "MESHKV_ADDR=" + agent.Addr(), "MESHKV_STATE_DIR=" + h.dir + "/state"}
 	addrs, err := freeport.Addrs(1)
 	must(t, err)
 	h.local = strings.NewReplacer("/etc/", h.dir+"/etc/", "10.0.0.1N:8080", addrs[0])
 	for name, script := range map[string]string{
 		"sudo":      `exec "$@"`,
 		"meshkv":    `exec ` + agent.Binary + ` "$@"`,
-		"nginx":     `exec ` + nginx + ` -e stderr -g 'pid ` + h.dir + `/nginx.pid;' "$@"`,
+		"nginx":     `exec ` + nginx + ` -c /etc/nginx/nginx.conf -e stderr -g 'pid ` + h.dir + `/nginx.pid;' "$@"`,
 		"systemctl": `[ "$*" = "reload-or-restart nginx" ] && echo >>` + h.dir + `/reloads && kill -HUP $(cat ` + h.dir + `/nginx.pid)`,
 	} {
 		h.create("bin/"+name, "#!/bin/sh\n"+script+"\n")
 	}
 	h.create("/etc/nginx/nginx.conf", "daemon off; events {} http { access_log off; include conf.d/*.conf; }")
-	h.start("nginx", h.dir+"/bin/nginx", []string{"-c", h.dir + "/etc/nginx/nginx.conf"}, nil)
+	h.start("nginx", h.dir+"/bin/nginx", nil, nil)
 	return h
 }
 

@@ -1,247 +1,227 @@
-// Package livedir switches a directory atomically between the pushes of "meshkv files".
+// Package livedir switches a directory between the pushes of "meshkv files".
 //
-// The files of each push are in a tree of their own, and each file in the directory is a
-// symbolic link that leads through the link "current". One rename of that link therefore
-// switches all files, and entries that others have put into the directory stay untouched:
+// A store holds the state, and a tree of files for each push that the host may need. A layout makes
+// one tree visible in the directory: [links] with symbolic links, and [copies] with ordinary files.
+// docs/design/files.md describes both.
 //
-//	DIR/conf.d/a.conf -> ../.meshkv/current/conf.d/a.conf
-//	DIR/.meshkv/current -> trees/ID/files
-//	DIR/.meshkv/trees/ID/files/conf.d/a.conf
-//	DIR/.meshkv/trees/ID/index.json
-//	DIR/.meshkv/state.json
-//	DIR/.meshkv/dirs
-//	DIR/.meshkv/edited/ID/conf.d/a.conf
-//
-// All access goes through an [os.Root], so no path can leave the directory.
+// All writes go through an [os.Root], so no link can lead one out of the directory.
 package livedir
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 
-	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
-const (
-	statePath   = plan.StateDir + "/state.json"
-	dirsPath    = plan.StateDir + "/dirs" // the subdirectories that sync has created, one per line
-	lockPath    = plan.StateDir + "/lock"
-	currentPath = plan.StateDir + "/current"
-	treesPath   = plan.StateDir + "/trees"
-	editedPath  = plan.StateDir + "/edited"  // the files that others have put in the place of links
-	scratchPath = plan.StateDir + "/scratch" // where an entry is prepared before it is renamed
-)
-
-// stateFormat is the number of the format of State, and of the layout of the directory.
-const stateFormat = 1
-
-// State is what sync remembers across restarts. A zero Push stands for no files.
-type State struct {
-	Format int    `json:"format"`
-	Source string `json:"source"` // KS/NAME
-	Host   string `json:"host,omitempty"`
-	// Live is the last push that was applied successfully.
-	Live plan.Push `json:"live,omitzero"`
-	// Fallback is the push to return to while Live is not complete.
-	Fallback plan.Push `json:"fallback,omitzero"`
-	// Switching means that the directory or the service may have another push than Live.
-	Switching bool `json:"switching,omitempty"`
+// Options configure [Open]. The zero value selects the layout of links.
+type Options struct {
+	// Copy selects the layout of ordinary files.
+	Copy bool
+	// StateDir has a store for each directory in that layout. Without Copy, Open only looks there
+	// for a directory to change over, and StateDir may be empty.
+	StateDir string
+	// OnDiscard, if set, is called when an edited file is replaced, and saved at savedAs.
+	OnDiscard func(name, savedAs string)
+	// BeforeStep, if set, is called before each change to the file system. It is for tests.
+	BeforeStep func()
 }
 
-// Options are the seams for tests. The zero value is for production.
-type Options struct {
-	// BeforeStep, if set, is called before each change to the file system.
-	BeforeStep func()
+// A layout shows the trees of its store in the directory. The methods of [Dir] describe most of its own.
+type layout interface {
+	build(id string, index plan.Index, read reader, previous Contents) error
+	conflicts(id string) error
+	candidate(id string) (string, error)
+	switchTo(id string) error
+	repair() (restored []string, err error)
+	shows(f plan.File) bool
+	eraseSaved(top string, spared func(id string) bool) error
+	adopted() bool
+	// current returns the ID of the tree that was last made visible, or "".
+	current() string
+	close()
 }
 
 // A Dir is a directory that this process has locked. It is not safe for concurrent use.
 type Dir struct {
-	// OnDiscard, if set, is called when Switch has replaced an edited file, and saved it at savedAs.
-	OnDiscard func(name, savedAs string)
-
-	root  *os.Root
-	lock  *os.File
-	opts  Options
-	state State
+	*store
+	layout layout
 }
 
-// Open creates the directory if necessary, and locks it. It fails if the directory is the copy
-// of another source.
-func Open(dir, source string, o Options) (_ *Dir, err error) {
+// Open creates the directory if necessary, and locks it. If the directory has the other layout, Open
+// changes it over. It fails if the directory is the copy of another source.
+func Open(dir, source string, o Options) (d *Dir, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return nil, err
 	}
+	_, statErr := os.Stat(dir)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
 	}
-	d := &Dir{opts: o, state: State{Format: stateFormat, Source: source}}
-	if d.root, err = os.OpenRoot(dir); err != nil {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
 		return nil, err
 	}
-	if err := d.load(source); err != nil {
-		d.Close()
+	opening := new(Dir)
+	defer func() {
+		if d == nil && opening.layout != nil {
+			opening.layout.close()
+		}
+		if d == nil {
+			root.Close()
+		}
+	}()
+	if o.Copy {
+		err = opening.useCopies(root, source, &o, statErr != nil)
+	} else {
+		err = opening.useLinks(root, source, &o)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
 	}
-	return d, nil
+	return opening, nil
 }
 
-func (d *Dir) load(source string) (err error) {
-	if err := d.root.MkdirAll(treesPath, 0o755); err != nil {
+func (d *Dir) useCopies(root *os.Root, source string, o *Options, created bool) error {
+	c, err := openCopies(root, source, o)
+	if err != nil {
 		return err
 	}
-	if d.lock, err = d.root.OpenFile(lockPath, os.O_CREATE|os.O_RDWR, 0o600); err != nil {
+	d.store, d.layout = c.store, c
+	if err := c.restoreTop(created); err != nil {
 		return err
 	}
-	if err := tryLock(d.lock); err != nil {
+	return changeToCopies(c)
+}
+
+func (d *Dir) useLinks(root *os.Root, source string, o *Options) error {
+	c, err := openFormerCopies(root, source, o)
+	if err != nil {
 		return err
 	}
-	data, err := d.root.ReadFile(statePath)
-	if errors.Is(err, fs.ErrNotExist) {
+	if c != nil {
+		defer c.close()
+	}
+	l, err := openLinks(root, source, o)
+	if err != nil {
+		return err
+	}
+	d.store, d.layout = l.store, l
+	if c == nil {
 		return nil
-	} else if err != nil {
-		return err
 	}
-	switch err := json.Unmarshal(data, &d.state); {
-	case d.state.Format != stateFormat: // a syntax error leaves the field as Open has set it
-		return fmt.Errorf("%s has format %d, but this version of meshkv reads format %d; upgrade meshkv", statePath, d.state.Format, stateFormat)
-	case err != nil:
-		return fmt.Errorf("%s is damaged: %w; delete it to apply the newest push again", statePath, err)
-	case d.state.Source != source && d.state.Live.ID != "":
-		return fmt.Errorf("the directory is a copy of %s; delete its %s to replace those files with %s", d.state.Source, statePath, source)
-	}
-	d.state.Source = source
-	return nil
+	return changeToLinks(l, c)
 }
 
 // Close releases the lock.
 func (d *Dir) Close() {
-	if d.lock != nil {
-		d.lock.Close()
-	}
-	d.root.Close()
+	d.layout.close()
+	d.dir.Close()
 }
 
-// Intact reports whether the path still leads to the directory that Open locked, and the tree of
-// the live push still exists.
+// Intact reports whether the paths still lead to the directory and the store that Open locked, and
+// the tree of the live push still exists.
 func (d *Dir) Intact() bool {
-	locked, err := d.lock.Stat()
-	if err != nil {
+	locked, lockErr := d.lock.Stat()
+	top, topErr := d.dir.Stat(".")
+	if lockErr != nil || topErr != nil || !isAt(locked, filepath.Join(d.location, lockPath)) || !isAt(top, d.Path()) {
 		return false
 	}
-	if found, err := os.Stat(filepath.Join(d.Path(), lockPath)); err != nil || !os.SameFile(locked, found) {
-		return false
-	}
-	_, err = d.root.Stat(indexPath(d.state.Live.ID))
+	_, err := d.root.Stat(indexPath(d.state.Live.ID))
 	return err == nil || d.state.Live.ID == ""
+}
+
+func isAt(file fs.FileInfo, name string) bool {
+	found, err := os.Stat(name)
+	return err == nil && os.SameFile(file, found)
 }
 
 // Reopen closes the directory, and opens whatever is now at its path. After an error, the
 // directory is not intact, and Reopen can be repeated.
 func (d *Dir) Reopen() error {
-	d.lock.Close() // the path may still lead to the same lock
-	reopened, err := Open(d.Path(), d.state.Source, d.opts)
+	d.layout.close() // the path may still lead to the same lock
+	former := inspect(d.dir, ".")
+	found, statErr := os.Stat(d.Path())
+	reopened, err := Open(d.Path(), d.state.Source, *d.opts)
 	if err != nil {
 		return err
 	}
-	d.root.Close()
-	d.root, d.lock, d.state = reopened.root, reopened.lock, reopened.state
+	// The mode of the directory may be all that keeps its files private.
+	if former.Kind == directory && (statErr != nil || former.private() && found.Mode()&0o004 != 0) {
+		if err := setAttributesAt(reopened.dir, ".", former); err != nil {
+			reopened.Close()
+			return err
+		}
+	}
+	d.dir.Close()
+	*d = *reopened
 	return nil
 }
 
-// Path returns the absolute path of the directory.
-func (d *Dir) Path() string { return d.root.Name() }
-
-// State returns the state that was saved last.
-func (d *Dir) State() State { return d.state }
-
-// Save replaces the state atomically and durably.
-func (d *Dir) Save(s State) error {
-	data, err := json.Marshal(s)
-	if err != nil {
-		return err
+// Build writes the tree of a push durably, without making it visible. previous may supply unchanged files.
+func (d *Dir) Build(id string, index plan.Index, chunks plan.Chunks, previous Contents) error {
+	if id == d.layout.current() && d.Has(id) {
+		return nil // someone has deleted the state, and the tree is still visible
 	}
-	if err := d.replaceFile(statePath, data); err != nil {
-		return err
-	}
-	d.state = s
-	return nil
+	return d.layout.build(id, index, func(f plan.File) ([]byte, error) { return chunks.Join(f.Chunks), nil }, previous)
 }
 
-func (d *Dir) replaceFile(name string, data []byte) error {
-	return d.steps(
-		func() error { return d.root.RemoveAll(scratchPath) },
-		func() error { return d.root.WriteFile(scratchPath, data, 0o644) },
-		func() error { return d.fsync(scratchPath) },
-		func() error { return d.root.Rename(scratchPath, name) },
-		func() error { return d.fsync(plan.StateDir) },
-	)
+// Conflicts returns an error that lists all entries of the host that are in the way of a tree, or nil.
+func (d *Dir) Conflicts(id string) error { return d.layout.conflicts(id) }
+
+// Candidate returns the absolute path of a directory that looks as this one will after the switch to
+// a tree. An entry of the host appears there as a link to its absolute path, and a link into the
+// directory leads into the candidate. The candidate lasts until Prune.
+func (d *Dir) Candidate(id string) (string, error) {
+	if err := d.Conflicts(id); err != nil {
+		return "", err
+	}
+	return d.layout.candidate(id)
 }
 
-// Prune deletes the trees that neither the state nor the link "current" refers to.
+// Switch makes the files of a tree visible, or none for the ID "". It works from any state that a
+// crash can leave. Conflicts make it fail, except on a return to the live push or the fallback.
+func (d *Dir) Switch(id string) error { return d.layout.switchTo(id) }
+
+// Repair restores the files of the live push as far as the layout can, and returns the paths of
+// those that were deleted. It changes nothing if all are intact.
+func (d *Dir) Repair() (missing []string, err error) { return d.layout.repair() }
+
+// Modified hashes the files in the directory, and returns those that differ from the live push.
+func (d *Dir) Modified() (names []string, err error) {
+	index, err := d.Index(d.state.Live.ID)
+	for _, f := range index.Files {
+		if !d.layout.shows(f) {
+			names = append(names, f.Path)
+		}
+	}
+	return names, err
+}
+
+// Adopted reports whether a push has ever replaced a file of the host.
+func (d *Dir) Adopted() bool { return d.layout.adopted() }
+
+// Erase deletes the saved files within a path that may have pushed contents, except for those that
+// were saved under a push that is spared.
+func (d *Dir) Erase(top string, spared func(id string) bool) error {
+	return d.layout.eraseSaved(top, spared)
+}
+
+// Prune deletes the candidate, and the trees that are neither visible nor named in the state.
 func (d *Dir) Prune() error {
 	trees, err := fs.ReadDir(d.root.FS(), treesPath)
 	if err != nil {
 		return err
 	}
-	current := d.current()
+	current := d.layout.current()
 	for _, t := range trees {
-		if id := t.Name(); id != current && id != d.state.Live.ID && id != d.state.Fallback.ID {
+		if id := t.Name(); id != current && !d.state.ran(id) {
 			if err := d.removeTree(id); err != nil {
 				return err
 			}
 		}
 	}
-	return nil
-}
-
-// current returns the ID of the tree whose files are visible, or "".
-func (d *Dir) current() string {
-	target, err := d.root.Readlink(currentPath)
-	if err != nil {
-		return ""
-	}
-	return path.Base(path.Dir(target))
-}
-
-// steps makes changes in order, and stops at the first error.
-func (d *Dir) steps(changes ...func() error) error {
-	for _, change := range changes {
-		if d.opts.BeforeStep != nil {
-			d.opts.BeforeStep()
-		}
-		if err := change(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// fsync persists files and directories. It works on several at once, so that the file system
-// can combine their journal commits.
-func (d *Dir) fsync(names ...string) error {
-	workers := min(len(names), 16)
-	results := make(chan error)
-	for w := range workers {
-		go func() {
-			var err error
-			for i := w; i < len(names) && err == nil; i += workers {
-				var f *os.File
-				if f, err = d.root.Open(names[i]); err == nil {
-					err = errors.Join(durable.SyncFile(f), f.Close())
-				}
-			}
-			results <- err
-		}()
-	}
-	var err error
-	for range workers {
-		err = errors.Join(err, <-results)
-	}
-	return err
+	return d.root.RemoveAll(candidatePath)
 }

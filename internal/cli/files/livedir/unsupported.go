@@ -4,6 +4,7 @@ package livedir
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 )
 
@@ -12,3 +13,5 @@ var errUnsupported = errors.New("syncing a directory requires Linux or macOS")
 func tryLock(*os.File) error { return errUnsupported }
 
 func exchange(*os.File, string, *os.File, string) error { return errUnsupported }
+
+func ownerOf(fs.FileInfo) (uid, gid int) { return -1, -1 }

@@ -55,5 +55,11 @@ func (c Change) Diff(chunks Chunks) (lines []string) {
 			lines = append(lines, fmt.Sprint("executable: ", after.Executable))
 		}
 	}
+	if before.Mode != 0 && after.Mode != 0 && (before.Mode^after.Mode)&^0o111 != 0 {
+		lines = append(lines, fmt.Sprintf("mode: %04o, was %04o", after.Mode, before.Mode))
+	}
+	if after.Link != "" && after.Link != before.Link {
+		lines = append(lines, "link to: "+after.Link)
+	}
 	return slices.AppendSeq(lines, linediff.Lines(chunks.Join(before.Chunks), chunks.Join(after.Chunks)))
 }

@@ -14,6 +14,16 @@ type Report struct {
 	Failed    bool   `json:"failed,omitempty"`    // Skipped has failed; otherwise, its chunks have not arrived
 	Reason    string `json:"reason,omitempty"`    // why, with the output of the command that failed
 	Warning   string `json:"warning,omitempty"`   // a problem that is not the fault of a push
+
+	// Version 0.5 neither writes nor reads the fields below.
+	Node      string `json:"node,omitempty"` // the node that sync uses
+	Dir       string `json:"dir,omitempty"`
+	Copy      bool   `json:"copy,omitempty"`      // sync writes ordinary files
+	Once      bool   `json:"once,omitempty"`      // sync ran with --once, so no push waits for this host
+	Modified  int    `json:"modified,omitempty"`  // the number of files on the disk that differ from Live; Warning names them
+	Unhealthy string `json:"unhealthy,omitempty"` // while Verifying: why the service is not healthy
+	Drained   bool   `json:"drained,omitempty"`   // while Verifying: the service is in maintenance
+	Expired   string `json:"expired,omitempty"`   // a push that is staged for this host, but abandoned by the host's clock
 }
 
 // Encode returns the stored form of r.
@@ -30,6 +40,16 @@ type Host struct {
 	Name   string
 	Online bool // the process is running, and its node is not considered failed
 	Report
+	Origin string // the node that stored the report, or its incarnation if the name is unknown
+}
+
+// NodeName returns the name of the host's node.
+func (h Host) NodeName() string { return cmp.Or(h.Node, h.Origin) }
+
+// Departed reports whether the host's node is no longer part of the cluster. hasLeft has an entry for every member.
+func (h Host) Departed(hasLeft map[string]bool) bool {
+	left, known := hasLeft[h.NodeName()]
+	return !h.Online && (left || !known && h.Node != "")
 }
 
 // Runs reports whether the host has applied and verified a push, and can still be heard.
@@ -46,6 +66,7 @@ const (
 	Pending     Condition = "pending"   // the host has not applied the newest push that is released to it
 	Verifying   Condition = "verifying" // see Report.Verifying
 	Waiting     Condition = "waiting"   // the chunks of a push have not arrived
+	Modified    Condition = "modified"  // see Report.Modified
 	Failed      Condition = "failed"
 	Unreachable Condition = "unreachable"
 )
@@ -55,16 +76,22 @@ const (
 func (h Host) Describe(pushes History, now time.Time) (Condition, string) {
 	due := pushes.due(h.Name, now)
 	switch {
-	case !h.Online:
+	case !h.Online && !h.Once:
 		return Unreachable, "sync is not running, or its node is down or cut off"
 	case h.Failed:
 		return Failed, "push " + h.Skipped + ": " + h.Reason
 	case h.Skipped != "":
 		return Waiting, "push " + h.Skipped + ": " + h.Reason
 	case h.Verifying:
-		return Verifying, "waiting for the service to stay healthy"
+		return Verifying, cmp.Or(h.Unhealthy, "waiting for health results from after the reload to stay good")
+	case due.State == Staged && due.ID == h.Expired:
+		return Pending, "its clock is ahead of the pusher's, so it takes push " + due.ID + " for abandoned; synchronize the clocks"
 	case due.ID != "" && due.ID != h.Live:
 		return Pending, cmp.Or(h.Warning, "push "+due.ID+" is not applied yet")
+	case h.Modified > 0:
+		return Modified, h.Warning
+	case h.Once:
+		return UpToDate, cmp.Or(h.Warning, "as of its last 'sync --once'")
 	}
 	return UpToDate, h.Warning
 }

@@ -1,12 +1,14 @@
 package plan
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -23,8 +25,9 @@ const (
 	// ChunkBytes is the size of every chunk but the last of a file. It is part of the format.
 	ChunkBytes = 60 << 10
 
-	maxNameBytes   = 255
-	maxIndexChunks = 256 // enough for MaxFiles paths of MaxPathBytes
+	maxNameBytes = 255
+	// MaxIndexChunks is enough for MaxFiles paths of MaxPathBytes.
+	MaxIndexChunks = 256
 )
 
 // StateDir is the subdirectory in which sync keeps its own files.
@@ -73,21 +76,62 @@ func (c Chunks) Join(hashes []Hash) (data []byte) {
 	return data
 }
 
-// A File is one regular file of a push.
+// A Mode holds the nine permission bits. Zero means unknown, as in a push from version 0.5 or from Windows.
+type Mode uint32
+
+// Private reports whether the mode is known, and denies other users read access.
+func (m Mode) Private() bool { return m != 0 && m&0o004 == 0 }
+
+// DefaultDirMode is the mode of the directories that Index.DirModes omits.
+const DefaultDirMode Mode = 0o755
+
+// keyHeader ends a line, unlike the string in a program that parses keys.
+var keyHeader = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----\r?\n`)
+
+// HasPrivateKey reports whether data contains a private key in the PEM format.
+func HasPrivateKey(data []byte) bool { return keyHeader.Match(data) }
+
+// A File is a regular file or a symbolic link of a push.
 type File struct {
 	Path       string `json:"path"` // relative, with slashes
 	Executable bool   `json:"executable,omitempty"`
 	Chunks     []Hash `json:"chunks"`
+
+	Mode Mode `json:"mode,omitempty"`
+	// Link is the target of a symbolic link. The fields above then describe the file that it leads
+	// to, for the hosts that write a copy instead.
+	Link string `json:"link,omitempty"`
+	// LinkOnly marks a link that leads to no file of the push, so that no copy can replace it.
+	LinkOnly bool `json:"link_only,omitempty"`
 }
 
-// Same reports whether two files have the same contents and mode.
+// Same reports whether two files are equal in everything that is known of both.
 func (f File) Same(g File) bool {
-	return f.Executable == g.Executable && slices.Equal(f.Chunks, g.Chunks)
+	if f.Mode != 0 && g.Mode != 0 && (f.Mode != g.Mode || f.Link != g.Link) {
+		return false
+	}
+	return f.Executable == g.Executable && f.LinkOnly == g.LinkOnly && slices.Equal(f.Chunks, g.Chunks)
+}
+
+func (f File) validate() error {
+	switch {
+	case slices.ContainsFunc(f.Chunks, func(h Hash) bool { return !h.Valid() }):
+		return fmt.Errorf("%q has an invalid chunk hash", f.Path)
+	case f.Mode > 0o777:
+		return fmt.Errorf("%q has the mode %o, but a push can set only permission bits", f.Path, f.Mode)
+	case f.Link == "" && !f.LinkOnly:
+	case path.Clean(f.Link) != f.Link: // ".." after another link could lead anywhere
+		return fmt.Errorf("the target of the link %q is not in its shortest form", f.Path)
+	case !utf8.ValidString(f.Link) || strings.ContainsFunc(f.Link, unicode.IsControl):
+		return fmt.Errorf("the target of the link %q has a control character or invalid UTF-8", f.Path)
+	}
+	return CheckPath(f.Path)
 }
 
 // An Index lists the files of a push, sorted by path. The zero Index has no files.
 type Index struct {
-	Files []File `json:"files"`
+	Files    []File          `json:"files"`
+	DirModes map[string]Mode `json:"dir_modes,omitempty"`
 }
 
 // Encode returns the stored form of x. Equal indexes have equal encodings.
@@ -111,14 +155,11 @@ func (x Index) Validate() error {
 	}
 	fullBytes := 0 // in the chunks that are not the last of their file
 	for i, f := range x.Files {
-		if err := CheckPath(f.Path); err != nil {
+		if err := f.validate(); err != nil {
 			return err
 		}
 		if i > 0 && x.Files[i-1].Path >= f.Path {
 			return fmt.Errorf("%q is repeated or out of order", f.Path)
-		}
-		if slices.ContainsFunc(f.Chunks, func(h Hash) bool { return !h.Valid() }) {
-			return fmt.Errorf("%q has an invalid chunk hash", f.Path)
 		}
 		fullBytes += max(len(f.Chunks)-1, 0) * ChunkBytes
 	}
@@ -187,6 +228,82 @@ func (x Index) Dirs() (dirs []string) {
 	}
 	slices.Sort(dirs)
 	return slices.Compact(dirs)
+}
+
+// HasModes reports whether the pusher has recorded modes.
+func (x Index) HasModes() bool { return len(x.Files) > 0 && x.Files[0].Mode != 0 }
+
+// DirMode returns the mode of one of Dirs.
+func (x Index) DirMode(dir string) Mode {
+	if !x.HasModes() {
+		return 0
+	}
+	return cmp.Or(x.DirModes[dir]&0o777, DefaultDirMode)
+}
+
+// Private reports whether the mode of a file, or of a directory above it, keeps other users out.
+func (x Index) Private(name string) bool {
+	f, found := x.Find(name)
+	for dir := path.Dir(name); found && dir != "."; dir = path.Dir(dir) {
+		if x.DirMode(dir).Private() {
+			return true
+		}
+	}
+	return f.Mode.Private()
+}
+
+// Secret reports whether a file is private, or a link that carries a copy of a private file.
+func (x Index) Secret(name string) bool {
+	f, _ := x.Find(name)
+	return x.Private(name) || f.Link != "" && slices.ContainsFunc(x.Files, func(g File) bool {
+		return slices.Equal(f.Chunks, g.Chunks) && x.Private(g.Path)
+	})
+}
+
+// NeedsCopy returns the paths of the links that only "sync --copy" can write.
+func (x Index) NeedsCopy() (links []string) {
+	for _, f := range x.Files {
+		if f.LinkOnly {
+			links = append(links, f.Path)
+		}
+	}
+	return links
+}
+
+// Format returns the oldest format that can describe a push of x.
+func (x Index) Format() int {
+	if len(x.NeedsCopy()) > 0 {
+		return LinkFormat
+	}
+	return Format
+}
+
+// Within reports whether name is the path top, or lies below it.
+func Within(name, top string) bool { return name == top || strings.HasPrefix(name, top+"/") }
+
+// Without splits off the files within a path, and the links that carry copies of them.
+func (x Index) Without(top string) (rest, removed Index) {
+	named := slices.DeleteFunc(slices.Clone(x.Files), func(f File) bool { return !Within(f.Path, top) || f.Link != "" })
+	for _, f := range x.Files {
+		isCopy := f.Link != "" && len(f.Chunks) > 0 && slices.ContainsFunc(named, func(g File) bool { return slices.Equal(f.Chunks, g.Chunks) })
+		if isCopy || Within(f.Path, top) {
+			removed.Files = append(removed.Files, f)
+		} else {
+			rest.Files = append(rest.Files, f)
+		}
+	}
+	rest.SetDirModes(x.DirModes)
+	return rest, removed
+}
+
+// SetDirModes sets DirModes to those of the given modes that x needs.
+func (x *Index) SetDirModes(modes map[string]Mode) {
+	x.DirModes = make(map[string]Mode)
+	for _, dir := range x.Dirs() {
+		if mode := modes[dir]; mode != 0 && mode != DefaultDirMode {
+			x.DirModes[dir] = mode
+		}
+	}
 }
 
 // Hashes returns the chunks of all files. A chunk may occur more than once.

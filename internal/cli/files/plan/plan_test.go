@@ -21,12 +21,12 @@ func fields(v any) string {
 
 // TestFormatIsFrozen fails if a stored type changes. Such a change needs a new Format.
 func TestFormatIsFrozen(t *testing.T) {
-	got := fmt.Sprintf("%d %d\n%s\n%s\n%s\n%s", Format, ChunkBytes, fields(Push{}), fields(Index{}), fields(File{}), fields(Report{}))
-	const want = `1 61440
-format:int id:string time_ms:int64 revision:int node:string base:string replaces:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string
-files:slice
-path:string executable:bool chunks:slice
-format:int live:string verifying:bool skipped:string failed:bool reason:string warning:string`
+	got := fmt.Sprintf("%d %d\n%s\n%s\n%s\n%s", LinkFormat, ChunkBytes, fields(Push{}), fields(Index{}), fields(File{}), fields(Report{}))
+	const want = `2 61440
+format:int id:string time_ms:int64 revision:int node:string base:string replaces:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string erased:string
+files:slice dir_modes:map
+path:string executable:bool chunks:slice mode:uint32 link:string link_only:bool
+format:int live:string verifying:bool skipped:string failed:bool reason:string warning:string node:string dir:string copy:bool once:bool modified:int unhealthy:string drained:bool expired:string`
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
@@ -37,7 +37,7 @@ func TestDecodePushRejects(t *testing.T) {
 	if _, err := DecodePush([]byte(valid)); err != nil {
 		t.Fatal(err)
 	}
-	for from, to := range map[string]string{`"format":1`: `"format":2`, "0123abcd": "../../ab", ":5": ":-5", "complete": "abandoned", "[]": `["x"]`, "}": ""} {
+	for from, to := range map[string]string{`"format":1`: `"format":3`, "0123abcd": "../../ab", ":5": ":-5", "complete": "abandoned", "[]": `["x"]`, "}": ""} {
 		if _, err := DecodePush([]byte(strings.Replace(valid, from, to, 1))); err == nil {
 			t.Errorf("accepted %s in place of %s", to, from)
 		}
@@ -137,7 +137,7 @@ func TestRollout(t *testing.T) {
 		var r Rollout
 		stages, err := ParseStages(c.stages)
 		if err == nil {
-			r, err = NewRollout(stages, hosts)
+			r, err = NewRollout(stages, hosts, nil)
 		}
 		var sizes []int
 		for _, s := range r.Stages {
@@ -155,8 +155,8 @@ func TestRollout(t *testing.T) {
 
 func TestOnlyAnOnlineVerifiedHostPasses(t *testing.T) {
 	p := Assess("p", []string{"ok", "offline", "verifying", "failed", "unknown"}, []Host{
-		{"ok", true, Report{Live: "p"}}, {"offline", false, Report{Live: "p"}},
-		{"verifying", true, Report{Live: "p", Verifying: true}}, {"failed", true, Report{Live: "p", Skipped: "p", Failed: true}},
+		{Name: "ok", Online: true, Report: Report{Live: "p"}}, {Name: "offline", Online: false, Report: Report{Live: "p"}},
+		{Name: "verifying", Online: true, Report: Report{Live: "p", Verifying: true}}, {Name: "failed", Online: true, Report: Report{Live: "p", Skipped: "p", Failed: true}},
 	})
 	if len(p.Failed) != 1 || len(p.Pending) != 3 {
 		t.Errorf("got %+v", p)
@@ -183,7 +183,7 @@ func TestProbation(t *testing.T) {
 
 func TestRetention(t *testing.T) {
 	push := func(id string, age time.Duration, state State) Push {
-		return Push{ID: id, TimeMs: now.Add(-age).UnixMilli(), State: state}
+		return Push{ID: id, Index: []Hash{Hash(id)}, TimeMs: now.Add(-age).UnixMilli(), State: state}
 	}
 	h := History{
 		push("failed", time.Second, Withdrawn), push("current", time.Minute, Complete), push("displaced", time.Hour, Complete),
@@ -208,6 +208,62 @@ func TestDiff(t *testing.T) {
 		change := Change{Old: &File{Chunks: chunks.Add([]byte(c.from))}, New: &File{Chunks: chunks.Add([]byte(c.to))}}
 		if got := change.Diff(chunks); !slices.Equal(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestRepeatsDoNotEvictEarlierPushes(t *testing.T) {
+	for _, repeats := range []int{12, 1000} {
+		h := History{{ID: "first", State: Complete, Index: []Hash{"a"}}}
+		for i := range repeats {
+			next := Push{ID: fmt.Sprint(i), TimeMs: int64(i + 1), State: Complete, Index: []Hash{"b"}, Replaces: h[0].ID}
+			h, _ = DefaultRetention.Split(slices.Insert(h, 0, next), nil, now)
+		}
+		if _, ok := h.Ran(nil).Find("first"); !ok || len(h) != min(repeats+1, DefaultRetention.Repeats+3) {
+			t.Errorf("after %d repeats: %d pushes stay; a rollback finds the first: %v", repeats, len(h), ok)
+		}
+	}
+}
+
+func TestSubstitute(t *testing.T) {
+	h := History{{ID: "c", TimeMs: 3, State: Complete, Replaces: "a"}, {ID: "b", TimeMs: 2, State: Complete}, {ID: "a", TimeMs: 1, State: Complete}}
+	works, rejects := Host{Online: true, Report: Report{Live: "c"}}, Host{Online: true, Report: Report{Live: "b", Failed: true}}
+	for name, c := range map[string]struct {
+		hosts []Host
+		want  string
+	}{
+		"all reject it":      {[]Host{rejects}, "b"},
+		"some reject it":     {[]Host{works, rejects}, "b"},
+		"it works elsewhere": {[]Host{works, {Report: Report{Live: "b"}}}, ""},
+		"all hosts are new":  {nil, "a"},
+	} {
+		if got, _ := h.Substitute(Push{}, c.hosts); got.ID != c.want {
+			t.Errorf("%s: got %q, want %q", name, got.ID, c.want)
+		}
+	}
+}
+
+func TestHostWithFilesDoesNotTakeWhatARollbackUndoes(t *testing.T) {
+	h := History{{ID: "rollback", TimeMs: 3, State: Complete, Replaces: "bad"}, {ID: "bad", TimeMs: 2, State: Complete}, {ID: "good", TimeMs: 1, State: Complete}}
+	if got, ok := h.Substitute(h[2], []Host{{Online: true, Report: Report{Live: "bad"}}}); ok {
+		t.Errorf("got %s", got.ID)
+	}
+}
+
+func TestExcludes(t *testing.T) {
+	x := Excludes{".env", "*.bak", "/docs", "./a/b*", "cache/"}
+	for name, want := range map[string]bool{".env": true, "x/.env": true, "x.bak/y": true, "docs/a": true, "a/bc/d": true, "x/cache/y": true, "x/docs": false, "x/a/b": false, "env": false} {
+		if x.Match(name) != want {
+			t.Errorf("%s: want %v", name, want)
+		}
+	}
+}
+
+func TestUnsafeAttributesAreRejected(t *testing.T) {
+	for _, f := range []File{{Mode: 0o4755}, {Link: "b/../../c"}, {Link: "b\n"}, {LinkOnly: true}} {
+		f.Path = "a"
+		if err := (Index{Files: []File{f}}).Validate(); err == nil {
+			t.Errorf("accepted %+v", f)
 		}
 	}
 }

@@ -13,6 +13,9 @@ import (
 // layout of the keys.
 const Format = 1
 
+// LinkFormat replaces Format in a push that has a File with LinkOnly, which version 0.5 would write as an empty file.
+const LinkFormat = 2
+
 // IDDigits is the number of hex digits in the ID of a push.
 const IDDigits = 8
 
@@ -46,6 +49,8 @@ type Push struct {
 	Service    string   `json:"service,omitempty"`    // must stay healthy on Hosts while the push is staged
 	HealthyMs  int64    `json:"healthy_ms,omitempty"` // for how long, before a host passes
 	Reason     string   `json:"reason,omitempty"`     // why the push was withdrawn
+
+	Erased string `json:"erased,omitempty"` // a path whose saved copies the hosts must delete
 }
 
 // Encode returns the stored form of p.
@@ -63,8 +68,10 @@ func DecodePush(data []byte) (p Push, err error) {
 		err = fmt.Errorf("invalid time %d", p.TimeMs)
 	case !slices.Contains([]State{Staged, Complete, Withdrawn}, p.State):
 		err = fmt.Errorf("invalid state %.20q", p.State)
-	case len(p.Index) > maxIndexChunks || slices.ContainsFunc(p.Index, func(h Hash) bool { return !h.Valid() }):
+	case len(p.Index) > MaxIndexChunks || slices.ContainsFunc(p.Index, func(h Hash) bool { return !h.Valid() }):
 		err = errors.New("invalid list of index chunks")
+	case p.Erased != "":
+		err = CheckPath(p.Erased)
 	}
 	return p, err
 }
@@ -77,8 +84,8 @@ func decode(data []byte, record any) error {
 	if err := json.Unmarshal(data, &head); err != nil {
 		return err
 	}
-	if head.Format != Format {
-		return fmt.Errorf("the record has format %d, but this version of meshkv reads format %d; upgrade meshkv", head.Format, Format)
+	if head.Format != Format && head.Format != LinkFormat {
+		return fmt.Errorf("the record has format %d, but this version of meshkv reads formats up to %d; upgrade meshkv", head.Format, LinkFormat)
 	}
 	return json.Unmarshal(data, record)
 }
@@ -88,6 +95,9 @@ func decode(data []byte, record any) error {
 func (p Push) Compare(q Push) int {
 	return cmp.Or(cmp.Compare(p.TimeMs, q.TimeMs), cmp.Compare(p.ID, q.ID))
 }
+
+// Contents returns a value that is equal for pushes with the same index.
+func (p Push) Contents() string { return fmt.Sprint(p.Index) }
 
 // StateAt returns the state of p, taking its lease into account.
 func (p Push) StateAt(now time.Time) State {
@@ -129,14 +139,39 @@ func (h History) Running(hosts []Host) (Push, bool) {
 	return h.first(func(p Push) bool { return p.State == Complete && isLive(p, hosts) })
 }
 
-// Previous returns the newest complete push that a host has run, and whose files differ from
-// those of Current.
-func (h History) Previous(hosts []Host) (Push, bool) {
-	current, _ := h.Current()
-	return h.first(func(p Push) bool {
-		ran := isLive(p, hosts) || slices.ContainsFunc(h, func(q Push) bool { return q.Replaces == p.ID })
-		return ran && p.State == Complete && !slices.Equal(p.Index, current.Index)
+// Ran returns the complete pushes that a host is known to have run.
+func (h History) Ran(hosts []Host) History {
+	return slices.DeleteFunc(slices.Clone(h), func(p Push) bool {
+		replaced := slices.ContainsFunc(h, func(q Push) bool { return q.Replaces == p.ID })
+		return p.State != Complete || !replaced && !isLive(p, hosts)
 	})
+}
+
+// Restores reports whether p brings back files that ran before live.
+func (h History) Restores(p, live Push) bool {
+	return p.Contents() != live.Contents() && slices.ContainsFunc(h.Ran(nil), func(q Push) bool {
+		return q.Compare(live) < 0 && q.Contents() == p.Contents()
+	})
+}
+
+// Missed returns the complete pushes between live and Current.
+func (h History) Missed(live Push) History {
+	current, _ := h.Current()
+	return slices.DeleteFunc(slices.Clone(h), func(p Push) bool {
+		return p.State != Complete || p.ID == current.ID || p.Compare(live) <= 0
+	})
+}
+
+// Substitute returns the push for a host on which Current has failed: the one that the other hosts
+// run in its place. If Current works on all others, there is none, because Current may be the fix
+// for the push before it. Only a host without files does not wait for another to reject Current.
+func (h History) Substitute(live Push, hosts []Host) (Push, bool) {
+	current, _ := h.Current()
+	if isLive(current, hosts) || live.ID != "" {
+		hosts = slices.DeleteFunc(slices.Clone(hosts), func(host Host) bool { return !host.Failed || !host.Online })
+		return h.Missed(live).Running(hosts)
+	}
+	return h.Missed(live).first(func(p Push) bool { return isLive(p, hosts) || p.ID == current.Replaces })
 }
 
 func isLive(p Push, hosts []Host) bool {
@@ -166,7 +201,7 @@ func (h History) NextTimeMs(now time.Time) int64 {
 }
 
 // Target returns the push that a host should switch to next, or the zero Push for no files.
-// It never advances to a superseded push, which may be the one that a rollback has undone.
+// It never advances to a superseded push; see [History.Substitute].
 //
 // live is the push that the host runs, and fallback the push that it ran before a staged one.
 // Both may be the zero Push. h must include live, so that a node that has not received the

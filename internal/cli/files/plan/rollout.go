@@ -50,20 +50,26 @@ func (r Rollout) Describe(i int) string {
 }
 
 // NewRollout fills the stages with the online hosts, in the order given. Sizes refer to all
-// hosts and are rounded up, and a stage that adds no host is dropped.
+// hosts and are rounded up, and a stage that adds no host is dropped. The drained hosts, which
+// must be online, are in no stage, and count only toward the majority.
 //
 // Completing the push releases it to the unreachable hosts as well. NewRollout therefore
 // fails unless the online hosts are a majority, and can fill every stage but the last.
-func NewRollout(stages []Stage, hosts []Host) (Rollout, error) {
+func NewRollout(stages []Stage, hosts []Host, drained []string) (Rollout, error) {
 	var r Rollout
+	majority := len(hosts)/2 + 1
+	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return slices.Contains(drained, h.Name) })
 	online, unreachable := SplitOnline(hosts)
+	if len(online) == 0 && len(drained) > 0 {
+		return r, fmt.Errorf("every reachable host is in maintenance: %s; end the maintenance of one, or push without --service", ListNames(drained))
+	}
 	if len(hosts) == 0 {
 		return r, errors.New("no host syncs this directory; start 'meshkv files sync', or push without stages")
 	}
 	if len(encode(online)) > maxHostListBytes {
 		return r, fmt.Errorf("the names of the %d hosts exceed the %d KiB that a staged push can list; push without stages", len(online), maxHostListBytes>>10)
 	}
-	needed, previous := len(hosts)/2+1, 0
+	needed, previous := majority-len(drained), 0
 	for _, s := range stages {
 		size := s.N
 		if s.Percent {

@@ -4,7 +4,9 @@ package livedir
 
 import (
 	"errors"
+	"io/fs"
 	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -16,4 +18,9 @@ func tryLock(f *os.File) error {
 		return errors.New("another process is syncing this directory")
 	}
 	return err
+}
+
+func ownerOf(info fs.FileInfo) (uid, gid int) {
+	stat := info.Sys().(*syscall.Stat_t)
+	return int(stat.Uid), int(stat.Gid)
 }

@@ -216,9 +216,9 @@ func TestOpenRefuses(t *testing.T) {
 	refused("ks/name", "another process")
 	d.Close()
 	refused("ks/other", "a copy of ks/name")
-	must(t, os.WriteFile(filepath.Join(dir, statePath), []byte(`{"format":2}`), 0o644))
+	must(t, os.WriteFile(filepath.Join(dir, plan.StateDir, statePath), []byte(`{"format":2}`), 0o644))
 	refused("ks/name", "upgrade meshkv")
-	must(t, os.WriteFile(filepath.Join(dir, statePath), []byte(`{"form`), 0o644))
+	must(t, os.WriteFile(filepath.Join(dir, plan.StateDir, statePath), []byte(`{"form`), 0o644))
 	refused("ks/name", "is damaged")
 }
 

@@ -1,0 +1,140 @@
+//go:build linux || darwin
+
+package commands
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// A filesBed is one agent, and a directory that $TOP stands for in a command.
+type filesBed struct {
+	*testbed
+	test    *testing.T
+	top, at string
+}
+
+func runFilesBed(t *testing.T, test func(t *testing.T, b filesBed)) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		test(t, filesBed{bed, t, t.TempDir(), "--addr=" + bed.newAgent("host-1").start().http})
+	})
+}
+
+func (b filesBed) args(line string) []string {
+	return append(strings.Fields(strings.ReplaceAll(line, "$TOP", b.top)), b.at)
+}
+
+func (b filesBed) expect(line string, code int, parts ...string) string {
+	b.test.Helper()
+	r := b.meshkv(b.args(line)...)
+	wantResult(b.test, r, code, parts...)
+	return r.stdout + r.stderr
+}
+
+func (b filesBed) write(name, text string, mode os.FileMode) {
+	name = filepath.Join(b.top, name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), mode), os.Chmod(name, mode)); err != nil {
+		b.test.Fatal(err)
+	}
+}
+
+const (
+	pushSite = "files push $TOP/src deploy/site"
+	syncSite = "files sync deploy/site $TOP/host/live --copy --state-dir $TOP/host/state"
+)
+
+func TestFilesInScripts(t *testing.T) {
+	runFilesBed(t, func(t *testing.T, b filesBed) {
+		b.write("src/a", "1", 0o644)
+		b.expect(pushSite+" --min-hosts 1", codeUnavailable, "nothing was published")
+		b.expect(pushSite+" --exclude [", codeUsage, "not a valid pattern")
+		b.expect(syncSite+" --once", codeNotFound, "no complete push")
+		b.expect(pushSite+" --if-changed", codeOK, "added", "0 of 0 hosts")
+		b.expect(syncSite+" --once", codeOK, "applied a push")
+		b.expect("files sync deploy/site $TOP/second --once", codeOK)
+		b.expect("files status deploy/site", codeOK, "host-1+second", "ok", "--once")
+		b.write("src/.env", "x", 0o644)
+		b.expect(pushSite+" --if-changed --exclude .env", codeOK, "nothing pushed")
+		if rows := b.expect("files history deploy/site -o raw", codeOK); strings.Count(rows, "\n") != 1 {
+			t.Errorf("got the pushes %s", rows)
+		}
+
+		b.write("host/live/.env/own", "", 0o644)
+		b.expect(pushSite, codeOK)
+		b.expect(syncSite+" --once", codeError, ".env is a directory")
+		defer b.command(b.args(syncSite)...).start().interrupt()
+		nodetest.Settle(time.Second)
+		b.expect(pushSite+" --if-changed", codeError, "failed on host-1")
+		b.at = "--addr=127.0.0.1:1"
+		b.expect("files sync deploy/site $TOP/other --once --timeout 5s", codeUnavailable, "the node is down")
+	})
+}
+
+func TestFilesDiffHidesPrivateFiles(t *testing.T) {
+	runFilesBed(t, func(t *testing.T, b filesBed) {
+		b.write("src/opened", "hunter2", 0o600)
+		b.expect(pushSite, codeOK)
+		b.write("src/opened", "public", 0o644)
+		b.write("src/new", "hunter2", 0o640)
+		b.write("src/pem", "-----BEGIN PRIVATE KEY-----\nhunter2", 0o644)
+		for flags, want := range map[string]int{"": 0, "--show-private": 3, "-o json": 3} {
+			if out := b.expect(pushSite+" --dry-run "+flags, codeOK); strings.Count(out, "hunter2") != want {
+				t.Errorf("with %q: %s", flags, out)
+			}
+		}
+	})
+}
+
+func TestFilesErase(t *testing.T) {
+	runFilesBed(t, func(t *testing.T, b filesBed) {
+		b.write("host/live/.env", "hunter0", 0o600)
+		defer b.command(b.args(syncSite)...).start().interrupt()
+		defer b.command(b.args("files sync deploy/site $TOP/host/links --host links")...).start().interrupt()
+		nodetest.Settle(10 * time.Second)
+		for i := range 4 {
+			b.write("src/a", fmt.Sprint(i), 0o644)
+			b.write("src/.env", fmt.Sprint("hunter", i), 0o600)
+			b.expect(pushSite, codeOK, "2 of 2 hosts")
+			b.write("host/live/.env", "hunter, edited", 0o600)
+			nodetest.Settle(time.Second)
+		}
+		before := time.Now().UTC().Format(time.RFC3339Nano)
+		readable := func() (n int) {
+			for i := range 4 {
+				key := "deploy/~meshkv/files/site/chunks/" + string(plan.Sum(fmt.Append(nil, "hunter", i)))
+				n += strings.Count(b.meshkv("get", key, "--at", before, b.at).stdout, "hunter")
+			}
+			return n
+		}
+		nodetest.Settle(time.Second)
+		b.expect("files prune deploy/site --keep 2", codeOK, "deleted 2 of the pushes")
+		if n := readable(); n != 4 {
+			t.Fatalf("the history has %d versions", n)
+		}
+		b.expect("files erase deploy/site .evn", codeNotFound, "has that path")
+		b.expect("files erase deploy/site .env", codeOK, "from 2 of the pushes")
+		b.expect("files rollback deploy/site --diff", codeOK, "+2", "1 file,")
+		if n := readable(); n != 0 {
+			t.Errorf("the history still has %d versions", n)
+		}
+		err := filepath.WalkDir(b.top+"/host", func(name string, _ fs.DirEntry, err error) error {
+			if data, _ := os.ReadFile(name); bytes.Contains(data, []byte("hunter")) {
+				t.Errorf("%s has %s", name, data)
+			}
+			return err
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}

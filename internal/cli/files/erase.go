@@ -1,0 +1,281 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+)
+
+// An Eraser is what [Store.Erase] needs of a [client.Client].
+type Eraser interface {
+	client.PastReader
+	Erase(ctx context.Context, keyspace, key string) (client.Erasure, error)
+}
+
+// Erased describes the outcome of [Store.Erase].
+type Erased struct {
+	Push        string   // the push that removes the path from the hosts, unless the directory has no complete one
+	Rewritten   int      // the number of retained pushes that had the path
+	Keys        []string // the keys whose past values the nodes are now erasing
+	Unreachable []string // the hosts that have not confirmed Push
+}
+
+// An erasure is one run of [Store.Erase].
+type erasure struct {
+	*Store
+	eraser Eraser
+	path   string
+	opts   PublishOptions
+	Erased
+
+	rest   map[string]plan.Index // by the ID of each retained push that has the path: its other files
+	doomed map[plan.Hash]bool    // the chunks of the path
+	needed map[plan.Hash]string  // the chunks of the other retained files, each with one of their paths
+}
+
+// Erase removes a file or subdirectory from the hosts and from all pushes, and makes the nodes erase
+// its contents. It changes no earlier push until the reachable hosts run without the path.
+func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o PublishOptions) (Erased, error) {
+	e := &erasure{Store: s, eraser: eraser, path: path, opts: o, rest: make(map[string]plan.Index), doomed: make(map[plan.Hash]bool), needed: make(map[plan.Hash]string)}
+	snap, err := s.wholeSnapshot(ctx)
+	if err == nil {
+		err = e.search(ctx, snap.Pushes)
+	}
+	if err == nil && len(e.Keys) > 0 { // this spares the current value, and so only tests the permission
+		err = e.erasePast(ctx, e.Keys[0])
+	}
+	if err == nil {
+		err = e.removeFromHosts(ctx, snap.Pushes)
+	}
+	if err != nil {
+		return e.Erased, fmt.Errorf("%s was not erased: %w", path, err)
+	}
+	// The records go last, so that a repetition finds the chunks. Until then, a host may upload one again.
+	if err = e.eraseChunks(ctx, false); err == nil {
+		err = e.rewritePushes(ctx)
+	}
+	if err == nil {
+		err = e.eraseChunks(ctx, true)
+	}
+	if err != nil {
+		return e.Erased, fmt.Errorf("%s is only partly erased: %w; repeat the command", path, err)
+	}
+	return e.Erased, nil
+}
+
+func (e *erasure) eraseChunks(ctx context.Context, onlyStored bool) error {
+	for _, key := range e.Keys {
+		if _, err := e.get(ctx, key); onlyStored && errors.Is(err, client.ErrNotFound) {
+			continue
+		}
+		if err := e.delete(ctx, key); err != nil {
+			return err
+		}
+		if err := e.erasePast(ctx, key); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (e *erasure) erasePast(ctx context.Context, key string) error {
+	ctx, cancel := context.WithTimeout(ctx, e.timeout)
+	defer cancel()
+	_, err := e.eraser.Erase(ctx, e.addr.Keyspace, key)
+	return err
+}
+
+// search finds the pushes and the chunks that have the path.
+func (e *erasure) search(ctx context.Context, pushes plan.History) error {
+	for _, p := range pushes {
+		if err := e.searchPush(ctx, p); err != nil {
+			return err
+		}
+	}
+	if err := e.searchHistory(ctx); err != nil {
+		e.opts.Progress(fmt.Sprintf("warning: cannot search the keyspace's history for deleted pushes: %v; if it has a history, 'meshkv keyspace set %s --history 0' erases all of it", err, e.addr.Keyspace))
+	}
+	if len(e.rest)+len(e.doomed) == 0 {
+		return &usererr.Error{Text: fmt.Sprintf("no push of %s has that path; give it relative to the pushed directory", e.addr), Cause: client.ErrNotFound}
+	}
+	twins := make(map[string]bool)
+	for _, h := range slices.Sorted(maps.Keys(e.doomed)) {
+		if name, shared := e.needed[h]; shared {
+			twins[name] = true
+		} else {
+			e.Keys = append(e.Keys, e.addr.chunkKey(h))
+		}
+	}
+	if len(twins) > 0 {
+		e.opts.Progress("warning: these files have had the same contents, which stay until you erase them too: " + plan.ListNames(slices.Sorted(maps.Keys(twins))))
+	}
+	return nil
+}
+
+func (e *erasure) searchPush(ctx context.Context, p plan.Push) error {
+	if p.StateAt(time.Now()) == plan.Staged {
+		return &usererr.Error{Text: fmt.Sprintf("push %s is still in its stages; try again when it has ended", p.ID), Cause: client.ErrConflict}
+	}
+	index, err := e.fetchIndex(ctx, make(plan.Chunks), p)
+	if err != nil {
+		return fmt.Errorf("read push %s: %w", p.ID, err)
+	}
+	rest := e.doom(index)
+	if len(rest.Files) < len(index.Files) {
+		e.rest[p.ID] = rest
+	}
+	for _, f := range rest.Files {
+		for _, h := range f.Chunks {
+			e.needed[h] = f.Path
+		}
+	}
+	return nil
+}
+
+// doom records the chunks that the path has in an index, and returns the other files.
+func (e *erasure) doom(index plan.Index) plan.Index {
+	rest, removed := index.Without(e.path)
+	for _, h := range removed.Hashes() {
+		e.doomed[h] = true
+	}
+	return rest
+}
+
+// searchHistory covers the pushes that garbage collection or an interrupted erasure has deleted.
+func (e *erasure) searchHistory(ctx context.Context) (failure error) {
+	ctx, cancel := context.WithTimeout(ctx, max(e.timeout, e.opts.Wait))
+	defer cancel()
+	for o := (client.PastOptions{Moment: client.Moment{At: time.Unix(1, 0)}}); ; {
+		page, err := e.eraser.ChangesSince(ctx, e.addr.Keyspace, e.addr.pushKey(""), o)
+		for _, c := range page.Changes {
+			if c.New == nil {
+				failure = cmp.Or(failure, e.searchDeleted(ctx, c.Key, client.Moment{At: c.Time.Add(-time.Millisecond), Node: page.Node}))
+			}
+		}
+		if o.Cursor = page.Next; o.Cursor == "" {
+			return cmp.Or(err, failure)
+		}
+	}
+}
+
+func (e *erasure) searchDeleted(ctx context.Context, key string, when client.Moment) error {
+	record, err := e.readPast(ctx, key, when)
+	if err != nil {
+		return err
+	}
+	p, err := plan.DecodePush(record)
+	chunks := make(plan.Chunks)
+	for i := 0; i < len(p.Index) && err == nil; i++ {
+		chunks[p.Index[i]], err = e.readPast(ctx, e.addr.chunkKey(p.Index[i]), when)
+	}
+	if err != nil {
+		return err
+	}
+	index, err := plan.DecodeIndex(chunks.Join(p.Index))
+	if err == nil {
+		e.doom(index)
+	}
+	return err
+}
+
+func (e *erasure) readPast(ctx context.Context, key string, when client.Moment) ([]byte, error) {
+	past, err := e.eraser.GetAt(ctx, e.addr.Keyspace, key, when)
+	if err != nil || past.Entry == nil {
+		return nil, cmp.Or(err, errMissingChunk)
+	}
+	return past.Entry.Value, nil
+}
+
+// removeFromHosts pushes the current files without the path.
+func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) error {
+	current, ok := pushes.Current()
+	if !ok {
+		return nil
+	}
+	index, err := e.fetchIndex(ctx, make(plan.Chunks), current)
+	if err != nil {
+		return err
+	}
+	if index = e.doom(index); len(index.Files) == 0 {
+		return errors.New("the current push has no other file; push a directory without the path first")
+	}
+	content, err := e.contentOf(ctx, index)
+	if err != nil {
+		return err
+	}
+	draft, err := e.Prepare(ctx, content, DraftOptions{})
+	if err != nil {
+		return err
+	}
+	draft.record.Erased = e.path
+	result, err := e.Publish(ctx, draft, e.opts)
+	e.Push = result.Push.ID
+	for _, h := range draft.snap.Hosts {
+		if !slices.Contains(result.Applied, h.Name) {
+			e.Unreachable = append(e.Unreachable, h.Name)
+		} else if h.Node == "" {
+			e.opts.Progress(h.Name + " runs version 0.5, so check its DIR/.meshkv/edited for saved copies")
+		}
+	}
+	return err
+}
+
+// rewritePushes replaces the pushes that have the path. Each gets a new ID, because a host that
+// still runs a retained ID would upload the erased chunks again.
+func (e *erasure) rewritePushes(ctx context.Context) error {
+	snap, err := e.wholeSnapshot(ctx)
+	if err != nil {
+		return err
+	}
+	renamed := make(map[string]string)
+	for id := range e.rest {
+		renamed[id] = newID()
+	}
+	for _, p := range snap.Pushes {
+		if renamed[p.ID] == "" && renamed[p.Replaces] == "" {
+			continue
+		}
+		p.Replaces = cmp.Or(renamed[p.Replaces], p.Replaces)
+		p.Revision++
+		if renamed[p.ID] == "" {
+			err = e.putPush(ctx, p)
+		} else {
+			err = e.rewrite(ctx, p, renamed[p.ID])
+		}
+		if err != nil {
+			return fmt.Errorf("rewrite push %s: %w", p.ID, err)
+		}
+	}
+	return nil
+}
+
+// rewrite replaces p with a push of its other files, if it has any.
+func (e *erasure) rewrite(ctx context.Context, p plan.Push, id string) error {
+	e.Rewritten++
+	oldKey := e.addr.pushKey(p.ID)
+	content, err := e.contentOf(ctx, e.rest[p.ID])
+	if errors.Is(err, errMissingChunk) || len(e.rest[p.ID].Files) == 0 {
+		return e.delete(ctx, oldKey)
+	} else if err != nil {
+		return err
+	}
+	r := content.record()
+	p.ID, p.Format, p.Index, p.Files, p.Bytes = id, r.Format, r.Index, r.Files, r.Bytes
+	for _, h := range p.Index {
+		if err := e.put(ctx, e.addr.chunkKey(h), content.chunks[h], nil); err != nil {
+			return err
+		}
+	}
+	if err := e.putPush(ctx, p); err != nil {
+		return err
+	}
+	return e.delete(ctx, oldKey)
+}

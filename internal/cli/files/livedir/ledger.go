@@ -1,0 +1,112 @@
+package livedir
+
+import (
+	"crypto/rand"
+	"io/fs"
+	"maps"
+	"slices"
+
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+)
+
+const (
+	// ledgerFormat is the number of the format of a ledger and a manifest.
+	ledgerFormat = 1
+	// maxVersions bounds ledger.Versions. It exceeds the number of pushes that a rollback can select.
+	maxVersions = 32
+)
+
+// A ledger records which entries of the directory belong to sync, and what they have replaced. It
+// is durable before a switch changes the first entry.
+type ledger struct {
+	Format int `json:"format"`
+	// Temp is the name under which a file is written before its rename. It is random, so that a
+	// web server's clients cannot guess it.
+	Temp string `json:"temp"`
+	Top  entry  `json:"top"` // the directory itself, in case it is deleted
+	// Current is the tree of the last switch that has finished. Unsettled means that another has begun.
+	Current   string `json:"current,omitempty"`
+	Unsettled bool   `json:"unsettled,omitempty"`
+	// Owned has the fingerprints that sync may have left at each of its paths. Any other is an edit.
+	Owned map[string][]string `json:"owned"`
+	// HostDirs has the original modes of the owned directories that sync did not create, and so does not remove.
+	HostDirs map[string]fs.FileMode `json:"host_dirs"`
+	// Versions lists what the directory has held: first no push, and then the most recent one last.
+	Versions []version `json:"versions"`
+	// Originals maps each saved original's path in the store to whether it equaled the pushed file.
+	Originals map[string]bool `json:"originals"`
+	// Private has the last mode of each private path, in case a push without modes brings the path back.
+	Private map[string]fs.FileMode `json:"private"`
+}
+
+// A version is a set of pushed files that the directory has held.
+type version struct {
+	Index plan.Hash `json:"index"`
+	// Displaced has the host's entries that later switches have replaced. A return to the version restores them.
+	Displaced manifest `json:"displaced"`
+}
+
+func versionOf(index plan.Index) plan.Hash { return plan.Sum(index.Encode()) }
+
+func newLedger() ledger {
+	return ledger{
+		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
+		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Originals: make(map[string]bool),
+		Private:  make(map[string]fs.FileMode),
+		Versions: []version{{versionOf(plan.Index{}), make(manifest)}},
+	}
+}
+
+func (l *ledger) owns(name string) bool { return len(l.Owned[name]) > 0 }
+
+// own records that sync may leave e at a path.
+func (l *ledger) own(name string, e entry) {
+	if !slices.Contains(l.Owned[name], e.fingerprint()) {
+		l.Owned[name] = append(l.Owned[name], e.fingerprint())
+	}
+}
+
+func (l *ledger) displaced(index plan.Hash) manifest {
+	for _, v := range l.Versions {
+		if v.Index == index {
+			return v.Displaced
+		}
+	}
+	return nil
+}
+
+// displace records an entry of the host that a switch is about to replace.
+func (l *ledger) displace(name string, e entry) {
+	for _, v := range l.Versions {
+		// A newer original supersedes an older one, whose saved file it may have overwritten.
+		if former, known := v.Displaced[name]; !known || former.isLeaf() && e.isLeaf() {
+			v.Displaced[name] = e
+		}
+	}
+	if e.Kind == directory {
+		l.HostDirs[name] = e.Mode
+	}
+}
+
+// settle records the end of a switch. The entries that it has restored belong to the host again.
+func (l *ledger) settle(id string, index plan.Hash, pushed manifest) {
+	l.Current, l.Unsettled = id, false
+	clear(l.Owned)
+	for name, e := range pushed {
+		l.own(name, e)
+		delete(l.Private, name)
+		if e.private() && len(l.Private) < 2*plan.MaxFiles {
+			l.Private[name] = e.Mode.Perm()
+		}
+	}
+	maps.DeleteFunc(l.HostDirs, func(name string, _ fs.FileMode) bool { return !l.owns(name) })
+	if id == "" {
+		clear(l.Versions[0].Displaced)
+		return
+	}
+	l.Versions = slices.DeleteFunc(l.Versions, func(v version) bool { return v.Index == index })
+	l.Versions = append(l.Versions, version{index, make(manifest)})
+	if len(l.Versions) > maxVersions {
+		l.Versions = slices.Delete(l.Versions, 1, 2)
+	}
+}

@@ -1,0 +1,39 @@
+package plan
+
+import (
+	"fmt"
+	"path"
+	"strings"
+)
+
+// Excludes is a list of patterns in the syntax of [path.Match]. A pattern with a leading or inner
+// slash matches a path from the top of the directory, and any other matches a name at every depth.
+type Excludes []string
+
+// Validate returns an error if a pattern is malformed.
+func (x Excludes) Validate() error {
+	for _, pattern := range x {
+		if _, err := path.Match(pattern, ""); err != nil || pattern == "" || strings.Contains(pattern, "**") {
+			return fmt.Errorf("%q is not a valid pattern; use *, ? and [a-z], and omit the slashes to match a name at every depth", pattern)
+		}
+	}
+	return nil
+}
+
+// Match reports whether a pattern matches the path, or a directory above it.
+func (x Excludes) Match(name string) bool {
+	for _, pattern := range x {
+		anchored := strings.Contains(strings.TrimSuffix(pattern, "/"), "/")
+		pattern = strings.TrimPrefix(path.Clean(pattern), "/")
+		for p := name; p != "."; p = path.Dir(p) {
+			subject := p
+			if !anchored {
+				subject = path.Base(p)
+			}
+			if matched, _ := path.Match(pattern, subject); matched { // Validate reports the error
+				return true
+			}
+		}
+	}
+	return false
+}

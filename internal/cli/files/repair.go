@@ -1,0 +1,126 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+)
+
+// repair restores what the directory and the keyspace have lost of the live push.
+func (s *syncer) repair(ctx context.Context) {
+	s.repairAt = time.Now().Add(repairEvery/2 + rand.N(repairEvery)) // random, so that few hosts repair at once
+	if !s.dir.State().Switching {
+		s.note("renew the stored files", s.renewTree(ctx))
+		missing, err := s.dir.Repair()
+		s.note("restore the files", err)
+		if len(missing) > 0 {
+			s.Logger.Warn("restored files that were deleted on this host", "files", plan.ListNames(missing))
+		}
+	}
+	s.hashFiles()
+	if s.conn != nil {
+		s.note("repair the chunks", s.repairChunks(ctx))
+	}
+}
+
+// renewTree downloads the live push again if the host's copy of it is inexact; see [livedir.Dir.Renew].
+func (s *syncer) renewTree(ctx context.Context) error {
+	live := s.dir.State().Live
+	if !s.Disk.Copy || live.ID == "" || s.conn == nil {
+		return nil
+	}
+	index, err := s.dir.Index(live.ID)
+	if err == nil && len(s.modified) == 0 && slices.Equal(make(plan.Chunks).Add(index.Encode()), live.Index) {
+		return nil
+	}
+	chunks := s.dir.Read(live.ID).Chunks
+	if index, err = s.download(ctx, live, chunks); err != nil {
+		return err
+	}
+	return s.dir.Renew(index, chunks)
+}
+
+func (s *syncer) hashFiles() {
+	var err error
+	s.modified, err = s.dir.Modified()
+	s.note("hash the files", err)
+}
+
+// eraseSaved deletes the saved copies of the paths that "files erase" has removed.
+func (s *syncer) eraseSaved() {
+	var err error
+	for i, p := range s.history {
+		if p.Erased != "" {
+			err = errors.Join(err, s.dir.Erase(p.Erased, func(id string) bool {
+				_, newer := s.history[:i].Find(id)
+				return newer
+			}))
+		}
+	}
+	s.note("erase saved files", err)
+}
+
+// repairChunks writes the chunks of the live push again, if garbage collection on the other side of
+// a partition has deleted them.
+func (s *syncer) repairChunks(ctx context.Context) error {
+	live := s.dir.State().Live
+	if _, retained := s.conn.pushes.Get(s.Source.pushKey(live.ID)); !retained {
+		return nil
+	}
+	index, err := s.dir.Index(live.ID)
+	if err != nil {
+		return err
+	}
+	stored, err := s.conn.storedChunks(ctx)
+	missing := slices.DeleteFunc(append(index.Hashes(), live.Index...), func(h plan.Hash) bool { _, ok := stored[h]; return ok })
+	if err != nil || len(missing) == 0 {
+		return err
+	}
+	local, chunks := s.dir.Read(live.ID).Chunks, make(plan.Chunks)
+	for _, h := range missing {
+		if local[h] != nil {
+			chunks[h] = local[h]
+		}
+	}
+	restored, err := s.conn.restore(ctx, chunks)
+	if err != nil {
+		return fmt.Errorf("%d chunks of push %s are missing: %w", len(missing), live.ID, err)
+	}
+	s.Logger.Info("restored missing chunks", "push", live.ID, "chunks", restored)
+	return nil
+}
+
+// resume restores deleted files at the start. If the live push's tree is gone as well, it
+// forgets that push, so that the push is applied again.
+func (s *syncer) resume() error {
+	state := s.dir.State()
+	switch {
+	case !s.dir.Has(state.Live.ID):
+		state.Live, state.Switching = plan.Push{}, false
+		return s.dir.Save(state)
+	case state.Live.ID == "" || state.Switching:
+		return nil
+	}
+	defer s.hashFiles()
+	return s.dir.Switch(state.Live.ID)
+}
+
+// reopenIfDeleted starts over as a restart would, if someone has deleted or moved the directory or its trees.
+func (s *syncer) reopenIfDeleted() error {
+	if s.dir.Intact() {
+		return nil
+	}
+	if err := s.dir.Reopen(); err != nil {
+		return err
+	}
+	if err := s.resume(); err != nil {
+		return err
+	}
+	s.Logger.Warn("the directory or its stored files were deleted on this host; restoring them", "dir", s.dir.Path())
+	return nil
+}

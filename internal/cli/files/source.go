@@ -1,0 +1,140 @@
+package files
+
+import (
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+)
+
+// A source is a local directory that is being read for a push.
+type source struct {
+	Content
+	top      string // absolute, and without links
+	excludes plan.Excludes
+	dirModes map[string]plan.Mode
+}
+
+// ReadDir reads the files and symbolic links below dir, except for those that match an excluded pattern.
+func ReadDir(dir string, excludes ...string) (*Content, error) {
+	top, err := filepath.Abs(dir)
+	if err == nil {
+		top, err = filepath.EvalSymlinks(top)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s := &source{Content: Content{chunks: make(plan.Chunks)}, top: top, excludes: excludes, dirModes: make(map[string]plan.Mode)}
+	if err = fs.WalkDir(os.DirFS(top), ".", s.visit); err == nil {
+		slices.SortFunc(s.index.Files, func(a, b plan.File) int { return strings.Compare(a.Path, b.Path) })
+		s.index.SetDirModes(s.dirModes)
+		err = s.index.Validate()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", dir, err)
+	}
+	return &s.Content, nil
+}
+
+func (s *source) visit(name string, e fs.DirEntry, err error) error {
+	if err != nil || name == "." {
+		return err
+	}
+	if omitted := plan.Reserved(e.Name()) || s.excludes.Match(name); omitted && e.IsDir() {
+		return fs.SkipDir
+	} else if omitted {
+		return nil
+	}
+	info, err := e.Info()
+	switch {
+	case err != nil:
+		return err
+	case e.IsDir():
+		s.dirModes[name] = modeOf(info.Mode())
+		return nil
+	case e.Type() == fs.ModeSymlink:
+		return s.addLink(name)
+	}
+	return s.addFile(plan.File{Path: name}, info)
+}
+
+// modeOf returns the mode that a push records. Windows has none.
+func modeOf(mode fs.FileMode) plan.Mode {
+	if runtime.GOOS == "windows" {
+		return 0
+	}
+	return plan.Mode(mode.Perm() | 0o400)
+}
+
+// addLink reads a link's target only if that is part of the push.
+func (s *source) addLink(name string) error {
+	link := filepath.Join(s.top, name)
+	text, err := os.Readlink(link)
+	if err != nil {
+		return err
+	}
+	f := plan.File{Path: name, Link: path.Clean(filepath.ToSlash(text))}
+	target, inside := s.resolve(link)
+	if inside && target != "." && plan.CheckPath(target) != nil {
+		return fmt.Errorf("%s is a symbolic link to %s, which is not part of the push; replace the link with a copy", name, target)
+	}
+	// A link that reaches its target by way of this machine's paths would not work on the hosts.
+	next := path.Join(path.Dir(name), f.Link)
+	if inside && (filepath.IsAbs(text) || f.Link != filepath.ToSlash(text) || !filepath.IsLocal(next) || s.excludes.Match(next)) {
+		if text, err = filepath.Rel(path.Dir(name), target); err != nil {
+			return err
+		}
+		f.Link = filepath.ToSlash(text)
+	}
+	if info, err := os.Stat(link); err == nil && inside && !info.IsDir() && !s.excludes.Match(target) {
+		return s.addFile(f, info)
+	}
+	f.LinkOnly, f.Mode = true, modeOf(fs.ModePerm)
+	return s.add(f, nil)
+}
+
+// resolve returns the path in the directory to which a link finally leads, if there is one.
+func (s *source) resolve(link string) (target string, inside bool) {
+	target, err := filepath.EvalSymlinks(link)
+	if err == nil {
+		target, err = filepath.Rel(s.top, target)
+	}
+	return filepath.ToSlash(target), err == nil && filepath.IsLocal(target)
+}
+
+func (s *source) addFile(f plan.File, info fs.FileInfo) error {
+	if !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is neither a regular file nor a link to one; remove it, or pass --exclude", f.Path)
+	}
+	file, err := os.Open(filepath.Join(s.top, f.Path))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	data, err := io.ReadAll(io.LimitReader(file, plan.MaxFileBytes+1))
+	if err != nil {
+		return err
+	}
+	f.Executable, f.Mode = info.Mode()&0o100 != 0, modeOf(info.Mode())
+	return s.add(f, data)
+}
+
+func (s *source) add(f plan.File, data []byte) error {
+	s.bytes += int64(len(data))
+	switch {
+	case len(data) > plan.MaxFileBytes:
+		return fmt.Errorf("%s is larger than %d MiB", f.Path, plan.MaxFileBytes>>20)
+	case s.bytes > plan.MaxTotalBytes || len(s.index.Files) == plan.MaxFiles:
+		return fmt.Errorf("a push has at most %d files and %d MiB; split the directory", plan.MaxFiles, plan.MaxTotalBytes>>20)
+	}
+	f.Chunks = s.chunks.Add(data)
+	s.index.Files = append(s.index.Files, f)
+	return nil
+}
