@@ -29,7 +29,7 @@ var commandPlans = []struct{ name, plan, commands string }{
 	{
 		"hosts",
 		"open servers=1 agents=1 workloads=files,dns push-back drain release-lock fault/come-and-go",
-		"files push, files rollback, service register, service check, service maintenance, service deregister, locks release, " +
+		"files push, files rollback, files erase, files prune, service register, service check, service maintenance, service deregister, locks release, " +
 			"leave, force-leave",
 	},
 	{

@@ -25,6 +25,13 @@ var fixedPlans = map[string]string{
 		"fault/cut:2+leader+overlap undo/consul-keys:1+whole",
 	"hosts with a failed agent and a low disk": "open servers=1 agents=2 workloads=dns,files,owners,keys " +
 		"fault/kill+agent+long fault/low-disk+agent+overlap push+staged",
+	"a rarely checked service in a stage":  "open servers=1 agents=1 workloads=files push+staged+broken+slow",
+	"a restart in a stage":                 "open servers=1 agents=1 workloads=files push+staged+slow",
+	"a drained host in a stage":            "open servers=1 agents=1 workloads=files push+staged+drained",
+	"a stage after hosts have left":        "open servers=1 agents=1 workloads=files fault/come-and-go push+staged",
+	"a new host after a rejected push":     "open servers=1 agents=1 workloads=files push+rejected grow+agent",
+	"a missed push before a rejected one":  "open servers=1 agents=1 workloads=files fault/cut+agent+overlap+long push+rejected",
+	"pushes across change-overs":           "open servers=1 agents=1 workloads=files push+change-over push+staged+unloadable+change-over",
 	"drain a host with a full disk":        "open servers=1 agents=1 workloads=dns drain+agent+restart",
 	"DNS on a full and a hung disk":        "open servers=1 agents=1 workloads=dns,keys,sets,batches fault/full-disk+agent+restart+long fault/hung-disk+agent+long",
 	"restarts without space or memory":     "open servers=1 agents=1 workloads=dns fault/low-disk+agent+restart fault/memory-limit+agent+restart",

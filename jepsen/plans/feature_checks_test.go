@@ -105,6 +105,11 @@ func (r *faultRun) inspect(ctx context.Context, f *feature) error {
 			values[key] = got
 		}
 	}
+	if f.audit != nil {
+		if err := f.audit(ctx); err != nil {
+			return err
+		}
+	}
 	for key, value := range values {
 		if time.Since(r.lastFailedWrite) > failedWriteLifetime {
 			f.model[key].Abandon()

@@ -3,18 +3,24 @@
 package plans
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/files"
+	"github.com/meshkv/meshkv/internal/cli/files/livedir"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 )
 
@@ -34,7 +40,7 @@ const (
 func (r *faultRun) pushes() *feature {
 	return &feature{
 		name: filesFeature, keyspace: configSpace, prefix: "~meshkv/files/site/", record: pushRecord, single: true,
-		runHost: r.syncFiles,
+		runHost: r.superviseSync, audit: r.auditFiles,
 		put: func(ctx context.Context, n *managedNode, _, value string) error {
 			return r.call(ctx, n, "files", "push", r.sourceDir(value), filesAddress, "--wait", "0")
 		},
@@ -46,6 +52,9 @@ func (r *faultRun) pushes() *feature {
 func (r *faultRun) sourceDir(contents string) string {
 	dir := filepath.Join(r.dir, contents)
 	r.writeFile(filepath.Join(dir, siteFile), contents)
+	if err := os.Chmod(filepath.Join(dir, siteFile), 0o644); err != nil { // whatever the umask
+		r.t.Error(err)
+	}
 	return dir
 }
 
@@ -57,13 +66,77 @@ func readSite(dir string) (string, error) {
 	return string(text), err
 }
 
+// superviseSync starts every other host with --copy, and changes a host over on request.
+func (r *faultRun) superviseSync(ctx context.Context, h *host) {
+	for copies := h.node.number%2 == 0; ctx.Err() == nil; copies = !copies {
+		running, stop := context.WithCancel(ctx)
+		var process sync.WaitGroup
+		process.Go(func() { r.syncFiles(running, h, copies) })
+		select {
+		case <-ctx.Done():
+		case <-h.changeOver:
+		}
+		stop()
+		process.Wait()
+	}
+}
+
+// auditFiles checks that the status lists exactly the running hosts as online, each with the push that is on its disk.
+func (r *faultRun) auditFiles(ctx context.Context) error {
+	source, _ := files.ParseAddress(filesAddress) // a valid constant
+	store, err := files.Open(ctx, r.nodes[0].conn, source, checkTimeout)
+	if err != nil {
+		return err
+	}
+	snap, err := store.Snapshot(ctx)
+	if online, _ := plan.SplitOnline(snap.Hosts); err != nil || len(online) != len(r.nodes) {
+		return cmp.Or(err, fmt.Errorf("the status has the hosts %v, want %v", online, r.nodes))
+	}
+	for _, n := range r.nodes {
+		i := slices.IndexFunc(snap.Hosts, func(h plan.Host) bool { return h.Online && h.Name == n.name })
+		if i < 0 {
+			return fmt.Errorf("the status lacks %s: %+v", n, snap.Hosts)
+		}
+		text, err := readSite(r.hosts[n].dir)
+		if err != nil {
+			return err
+		}
+		report := snap.Hosts[i].Report
+		live, retained := snap.Pushes.Find(report.Live)
+		if report.Modified > 0 || (report.Live == "") != (text == operator.Absent) || retained && !slices.Equal(live.Index, siteIndex(text)) {
+			return wrongValue{fmt.Errorf("%s has %q, but reports %+v", n, text, report)}
+		}
+	}
+	return nil
+}
+
+// siteIndex returns the index of a push of sourceDir.
+func siteIndex(contents string) []plan.Hash {
+	chunks := make(plan.Chunks)
+	return chunks.Add(plan.Index{Files: []plan.File{{Path: siteFile, Mode: 0o644, Chunks: chunks.Add([]byte(contents))}}}.Encode())
+}
+
+// checkStopped checks that a bad push has not passed its first stage.
+func (r *faultRun) checkStopped(res result, contents string) {
+	var reached []string
+	for n, h := range r.hosts {
+		if _, ok := h.loaded.Load(contents); ok {
+			reached = append(reached, n.name)
+		}
+	}
+	if res.code == codeOK || len(reached) > 1 || strings.Contains(res.stderr, "stage 2") {
+		r.failf(operator.OutOfScope, "files: the bad push %s has passed a stage, and reached %v: %s", contents, reached, res.stderr)
+	}
+}
+
 // syncFiles calls the package behind "files sync", because a real check or reload would stop virtual time.
-func (r *faultRun) syncFiles(ctx context.Context, h *host) {
+func (r *faultRun) syncFiles(ctx context.Context, h *host, copies bool) {
 	var restarts sync.WaitGroup
 	defer restarts.Wait()
 	source, _ := files.ParseAddress(filesAddress) // a valid constant
 	err := files.Sync(ctx, files.SyncOptions{
 		Source: source, Dir: h.dir, Logger: slog.New(slog.NewTextHandler(prefixWriter{"sync@" + h.node.name + " ", &r.log}, nil)),
+		Disk: livedir.Options{Copy: copies, StateDir: h.dir + "-state"},
 		Dial: func(ctx context.Context) (files.Node, error) {
 			return client.Dial(ctx, h.addr, &client.DialOptions{DialTo: r.workstation.DialAPI})
 		},
@@ -76,6 +149,10 @@ func (r *faultRun) syncFiles(ctx context.Context, h *host) {
 		},
 		Reload: func(_ context.Context, dir string) error {
 			text, err := readSite(dir)
+			h.loaded.Store(text, true)
+			if strings.Contains(text, string(operator.Unloadable)) {
+				return errors.New("cannot bind")
+			}
 			broken, slow := strings.Contains(text, string(operator.Broken)), strings.Contains(text, string(operator.Slow))
 			h.site.setRunning(!broken && !slow)
 			if slow {
@@ -99,6 +176,8 @@ func (r *faultRun) push(s operator.Step) (skipped string) {
 	switch {
 	case s.Has(operator.Rejected):
 		w.value += "-" + string(operator.Rejected)
+	case s.Has(operator.Unloadable):
+		w.value += "-" + string(operator.Unloadable)
 	case s.Has(operator.Staged) && s.Has(operator.Broken):
 		w.value += "-" + string(operator.Broken)
 		if s.Has(operator.Slow) {
@@ -108,6 +187,10 @@ func (r *faultRun) push(s operator.Step) (skipped string) {
 		w.value, good = w.value+"-"+string(operator.Slow), true
 	default:
 		good = true
+	}
+	if h := r.hosts[at]; h != nil && s.Has(operator.ChangeOver) {
+		wait.Notify(h.changeOver)
+		time.Sleep(restartTime + catchUpTime)
 	}
 	args := []string{"files", "push", r.sourceDir(w.value), filesAddress}
 	if s.Has(operator.Staged) {
@@ -120,6 +203,8 @@ func (r *faultRun) push(s operator.Step) (skipped string) {
 	if good {
 		r.succeed(at, args...)
 		r.recordWrite(w)
+	} else if s.Has(operator.Staged) {
+		r.checkStopped(r.run(at, args...), w.value)
 	} else {
 		r.run(at, args...)
 	}
@@ -141,5 +226,23 @@ func (r *faultRun) pushBack(s operator.Step) (skipped string) {
 	r.succeed(at, "files", "rollback", filesAddress)
 	r.recordWrite(first)
 	f.inScope = true
+	if s.Target%2 == 0 && r.verifyUnlessFaulty() {
+		r.eraseFile(at, first.value)
+	}
 	return ""
+}
+
+// eraseFile pushes a secret beside the current contents, and erases it.
+func (r *faultRun) eraseFile(at *managedNode, contents string) {
+	const name = ".env"
+	dir := r.sourceDir(contents)
+	r.writeFile(filepath.Join(dir, name), "secret")
+	r.succeed(at, "files", "push", dir, filesAddress)
+	r.succeed(at, "files", "prune", filesAddress, "--keep", "2")
+	r.succeed(at, "files", "erase", filesAddress, name)
+	for n, h := range r.hosts {
+		if _, err := os.Lstat(filepath.Join(h.dir, name)); err == nil {
+			r.failf(operator.Incomplete, "files: %s still has the erased file", n)
+		}
+	}
 }

@@ -34,6 +34,9 @@ type host struct {
 	dir     string             // receives the pushed files
 	members *client.Membership // nil unless the plan has the feature "owners"
 	stop    func()
+
+	changeOver chan struct{} // restarts "files sync" with the other layout
+	loaded     sync.Map      // has the contents of siteFile at each reload as keys
 }
 
 // A service is a server that a health check connects to. It listens on the workstation, so that it
@@ -160,6 +163,7 @@ func (r *faultRun) updateHosts() {
 
 func (r *faultRun) startHost(n *managedNode) *host {
 	h := &host{services: r.services[n], node: n, conn: n.conn, addr: n.addr, dir: filepath.Join(r.dir, n.sys.Machine.Name())}
+	h.changeOver = make(chan struct{}, 1)
 	h.services.setRunning(true)
 	if r.feature(ownersFeature) != nil {
 		h.members = client.NewMembership(h.conn, nil)

@@ -50,6 +50,8 @@ type feature struct {
 	// A feature without keys has act and judge. The nodes in connected reach each other.
 	act   func(ctx context.Context, h *host)
 	judge func(ctx context.Context, at *host, connected []*managedNode) error
+	// audit compares what the product reports about the feature with the truth, while no fault lasts.
+	audit func(ctx context.Context) error
 	// rewritten is called when a command may have changed the feature's records.
 	rewritten func()
 

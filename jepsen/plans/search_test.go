@@ -17,6 +17,8 @@ import (
 
 var coverageFile = flag.String("operator.coverage", "", "file with the pairs that have run, which TestSearch reads and extends")
 
+var focusOnFiles = flag.Bool("operator.files", false, "make TestSearch push files after every step")
+
 func newSearch() operator.Search {
 	return operator.Search{
 		Workloads: slices.Concat(allFeatures, virtualWorkloads()),
@@ -36,6 +38,9 @@ func TestSearch(t *testing.T) {
 	}
 	defer file.Close()
 	search, covered, known := newSearch(), make(operator.Coverage), readKnownFailures(t)
+	if *focusOnFiles {
+		search.Focus, search.Probe = filesFeature, operator.Push
+	}
 	if err := covered.Read(file); err != nil {
 		t.Fatal(err)
 	}

@@ -43,7 +43,7 @@ func drawOptions(rng *rand.Rand, spec procedureSpec) (options []Option) {
 // probability returns how often a step has an option that its procedure allows.
 func probability(o Option) float64 {
 	switch o {
-	case Agent, Leader, Rejected, Drained:
+	case Agent, Leader, Rejected, Drained, Unloadable:
 		return 0.2
 	case Leftover:
 		return 0.8

@@ -133,16 +133,18 @@ const (
 	Forever  Option = "forever"  // the fault starts after all other steps, and the nodes that it spares must work despite it
 	Long     Option = "long"     // the fault outlasts every timeout; with Overlap, it ends after the next step
 
-	Overwrite Option = "overwrite" // the mistake writes bad values instead of deleting the keys
-	Whole     Option = "whole"     // the command covers the keyspace, and not only the workload's prefix
-	Busy      Option = "busy"      // the workloads write during the procedure
-	Missing   Option = "missing"   // only missing keys are restored
-	Exact     Option = "exact"     // keys that the backup or export lacks are deleted
-	Staged    Option = "staged"    // the push proceeds in stages, which watch the service's health
-	Rejected  Option = "rejected"  // the files fail their check
-	Broken    Option = "broken"    // the files of a staged push pass their check, but break the service
-	Slow      Option = "slow"      // the service takes seconds to restart or, with Broken, is rarely checked
-	Drained   Option = "drained"   // the service of one host is in maintenance
+	Overwrite  Option = "overwrite"   // the mistake writes bad values instead of deleting the keys
+	Whole      Option = "whole"       // the command covers the keyspace, and not only the workload's prefix
+	Busy       Option = "busy"        // the workloads write during the procedure
+	Missing    Option = "missing"     // only missing keys are restored
+	Exact      Option = "exact"       // keys that the backup or export lacks are deleted
+	Staged     Option = "staged"      // the push proceeds in stages, which watch the service's health
+	Rejected   Option = "rejected"    // the files fail their check
+	Broken     Option = "broken"      // the files of a staged push pass their check, but break the service
+	Slow       Option = "slow"        // the service takes seconds to restart or, with Broken, is rarely checked
+	Unloadable Option = "unloadable"  // the files pass their check, but fail their reload
+	ChangeOver Option = "change-over" // one host first changes between links and ordinary files
+	Drained    Option = "drained"     // the service of one host is in maintenance
 )
 
 // A procedureSpec describes how Generate uses a procedure.
@@ -185,7 +187,7 @@ var procedures = []procedureSpec{
 	{name: Erase, hasKind: true},
 	{name: Rejoin, hasKind: true, options: []Option{Agent, Busy}},
 	{name: MovePrefix, options: []Option{Agent, Busy}},
-	{name: Push, options: []Option{Agent, Staged, Rejected, Broken, Slow, Drained}},
+	{name: Push, options: []Option{Agent, Staged, Rejected, Broken, Slow, Drained, Unloadable, ChangeOver}},
 	{name: PushBack, options: []Option{Agent}},
 	{name: Salvage, options: []Option{Agent, Kill}},
 	{name: Reload, options: []Option{Agent, Busy}},

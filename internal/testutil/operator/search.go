@@ -16,6 +16,9 @@ type Search struct {
 	Excludes func(Pair) bool
 	// Exclusive lists workloads of which a plan may have only one.
 	Exclusive []string
+	// Focus, if set, is a workload that every plan has. The procedure Probe then follows each step.
+	Focus string
+	Probe Procedure
 }
 
 // steps returns one step for each Step.Name.
@@ -54,7 +57,9 @@ func (s Search) actsOn(p Pair) bool {
 func (s Search) Generate(seed uint64, covered Coverage) Plan {
 	d := &draw{Search: s, rng: rand.New(rand.NewPCG(seed, 3)), covered: covered, focused: seed%2 == 0}
 	d.plan = Plan{Servers: []int{1, 3, 3}[d.rng.IntN(3)], Agents: 1 + d.rng.IntN(2), Secured: d.rng.IntN(3) == 0}
-	goal := best(d.rng, where(s.Pairs(), func(p Pair) bool { return !d.focused || s.actsOn(p) }), d.novelty)
+	goal := best(d.rng, where(s.Pairs(), func(p Pair) bool {
+		return (s.Focus == "" || p.Workload == s.Focus) && (!d.focused || s.actsOn(p))
+	}), d.novelty)
 	d.chooseWorkloads(goal)
 	for _, step := range d.chooseSteps(goal) {
 		switch {
@@ -63,6 +68,9 @@ func (s Search) Generate(seed uint64, covered Coverage) Plan {
 			d.addFault(step.Kind)
 		default:
 			d.addProcedure(step.Procedure)
+		}
+		if s.Focus != "" {
+			d.addProcedure(s.Probe)
 		}
 	}
 	return d.plan
