@@ -50,7 +50,7 @@ function describe({ name, online, report }, pushes) {
   const due = pushes.find((p) => p.state === 'complete' || p.state === 'staged' && p.hosts?.includes(name))
   if (!online && !report.once) return ['unreachable', 'sync is not running, or its node is down or cut off']
   if (report.skipped) return [report.failed ? 'failed' : 'waiting', `push ${report.skipped}: ${report.reason}`]
-  if (report.verifying) return ['verifying', report.unhealthy || 'waiting for health results from after the reload to stay good']
+  if (report.verifying) return ['verifying', report.unhealthy || report.warning || 'waiting for health results from after the reload to stay good']
   if (due?.state === 'staged' && due.id === report.expired) return ['pending', `its clock is ahead of the pusher's, so it takes push ${due.id} for abandoned; synchronize the clocks`]
   if (due && due.id !== report.live) return ['pending', report.warning || `push ${due.id} is not applied yet`]
   if (report.modified) return ['modified', report.warning]

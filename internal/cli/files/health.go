@@ -19,9 +19,10 @@ const settleTime = time.Second
 
 // serviceHealth is the state of a service at the host's node. The zero value is healthy.
 type serviceHealth struct {
-	problem   string // why the service is not healthy
-	undecided bool   // a check has no conclusive result from after the reload
-	drained   bool   // all instances are in maintenance
+	problem    string // why the service is not healthy
+	undecided  bool   // a check has no conclusive result from after the reload
+	awaitedTTL string // the ID of such a check, if the node cannot probe it
+	drained    bool   // all instances are in maintenance
 }
 
 // A healthWatch is what the host has seen of the service since its last reload.
@@ -106,6 +107,9 @@ func healthOf(service string, instances []client.ServiceInstance) (h serviceHeal
 		for _, check := range checks {
 			if check.Status == "" {
 				h.undecided = true
+				if check.Type == client.CheckTypeTTL {
+					h.awaitedTTL = check.ID
+				}
 			} else if check.Status != client.CheckPassing {
 				return serviceHealth{problem: fmt.Sprintf("the service %s is %s: %s", service, check.Status, cmp.Or(check.Output, check.Name))}
 			}

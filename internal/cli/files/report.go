@@ -50,6 +50,9 @@ func (s *syncer) newReport() plan.Report {
 // warning describes the host's own problems.
 func (s *syncer) warning() string {
 	var all []string
+	if id := s.health.latest.awaitedTTL; id != "" && s.onProbation() {
+		all = append(all, "the TTL check "+id+" has had no update since the reload; push with a --wait that exceeds the time between its updates")
+	}
 	if len(s.modified) > 0 {
 		all = append(all, "these files differ from the push: "+plan.ListNames(s.modified))
 	}

@@ -112,3 +112,16 @@ func TestWrongClockIsNamed(t *testing.T) {
 		wantError(t, p.describePending(t.Context(), snap.Hosts, time.Minute), "a1", "its clock is ahead")
 	})
 }
+
+func TestStageWaitsForATTLCheck(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		m := f.agents[0]
+		must(t, m.Node.Services().Register(t.Context(), client.Service{Name: "web", Checks: []client.HealthCheck{{TTL: time.Hour, Status: client.CheckPassing}}}, nil))
+		wantError(t, f.startPush(m, v1, "100%", watchWeb).wait(), "TTL check service:web", "--wait")
+		job := f.startPush(m, v1, "100%", pushOptions{Service: "web", HealthyFor: time.Second, Wait: 5 * time.Minute})
+		nodetest.Settle(2 * plan.HealthGrace)
+		must(t, m.Node.Services().UpdateCheck(t.Context(), "service:web", client.CheckPassing, ""))
+		must(t, job.wait())
+	})
+}

@@ -83,7 +83,7 @@ func (h Host) Describe(pushes History, now time.Time) (Condition, string) {
 	case h.Skipped != "":
 		return Waiting, "push " + h.Skipped + ": " + h.Reason
 	case h.Verifying:
-		return Verifying, cmp.Or(h.Unhealthy, "waiting for health results from after the reload to stay good")
+		return Verifying, cmp.Or(h.Unhealthy, h.Warning, "waiting for health results from after the reload to stay good")
 	case due.State == Staged && due.ID == h.Expired:
 		return Pending, "its clock is ahead of the pusher's, so it takes push " + due.ID + " for abandoned; synchronize the clocks"
 	case due.ID != "" && due.ID != h.Live:
