@@ -262,6 +262,7 @@ func TestStore(t *testing.T) {
 
 func TestLimitsReference(t *testing.T) {
 	reference.Limit(t, "service instances of a node: %s", reference.Count(maxServices))
+	reference.Limit(t, "instances that a node accepts at its memory limit: %s", reference.Count(reservedServices))
 	reference.Limit(t, "HTTP, TCP, gRPC and script checks of a node: %s", reference.Count(maxProbes))
 	reference.Limit(t, "checks of one instance, or of the node itself: %s", reference.Count(maxChecks))
 	reference.Limit(t, "definition of an instance with its checks: %s KiB", reference.Count(maxDefinition>>10))
