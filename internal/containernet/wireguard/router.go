@@ -62,6 +62,7 @@ type link struct {
 	gauge   gauge
 	search  mtuSearch
 	rivalry rivalry
+	detour  detour
 
 	// While the link is down:
 	responding bool // to a handshake of the peer
@@ -100,7 +101,7 @@ func (r *Router) Step(now time.Time, self Host, hosts []Host, peers []Peer) (pla
 		l := r.links[h.Key]
 		if l == nil {
 			l = &link{heard: now, spoke: now}
-			if m := self.Measured.To(h.ID); self.Measures && p.Established && m.Cost != unmeasuredCost { // from the previous run
+			if m := self.Measured.To(h.ID); self.Measures && p.Established && m.Cost != unmeasuredCost && m.Cost != detourCost { // from the previous run
 				l.gauge.cost, l.gauge.known, l.search.mtu = m.Cost, true, m.MTU
 			}
 		}
@@ -108,7 +109,10 @@ func (r *Router) Step(now time.Time, self Host, hosts []Host, peers []Peer) (pla
 		leads := bytes.Compare(self.Key[:], h.Key[:]) < 0 // breaks the symmetry between the two ends
 		changes[i].Key = h.Key
 		m := Measurement{ID: h.ID}
-		if p.Established && l.unanswered <= maxProbes {
+		if p.Established && withdrawn(self, h) && !slices.Contains(p.Subnets, h.Subnet) { // no probe would take the link
+			plan.Links = append(plan.Links, h.ID)
+			l.heard, l.unanswered, l.gauge.probes, m.Cost = now, 0, nil, l.gauge.cost
+		} else if p.Established && l.unanswered <= maxProbes {
 			plan.Links = append(plan.Links, h.ID)
 			l.observe(now, h, p)
 			if changes[i].Endpoint = l.preferLAN(now, h, p); leads && !changes[i].Endpoint.IsValid() {
@@ -133,8 +137,8 @@ func (r *Router) Step(now time.Time, self Host, hosts []Host, peers []Peer) (pla
 	}
 
 	slices.Sort(plan.Links)
+	self.Links = r.planDetours(now, self, hosts, &plan)
 	slices.SortFunc(plan.Measured, func(a, b Measurement) int { return a.ID - b.ID })
-	self.Links = plan.Links
 	paths := shortestPaths(self, hosts)
 	plan.Paths, plan.MTUs = make(map[int]int, len(paths)), map[netip.Prefix]int{}
 	subnets, routed := map[int][]netip.Prefix{}, map[netip.Prefix]bool{}
@@ -311,7 +315,7 @@ func (l *link) dial(now time.Time, h Host, p Peer, exists, leads bool) (endpoint
 	}
 	// Only a new peer forgets the time of the last handshake, which heals a step back of the peer's clock.
 	*l = link{
-		endpoints: l.endpoints, learned: l.learned, rivalry: l.rivalry,
+		endpoints: l.endpoints, learned: l.learned, rivalry: l.rivalry, detour: l.detour,
 		gauge: gauge{cost: l.gauge.cost, known: l.gauge.known}, search: mtuSearch{mtu: l.search.mtu},
 		dials: l.dials + 1, nextDial: now.Add(delay + stagger), heard: now, spoke: now, tryLAN: leads && h.Private,
 	}

@@ -491,3 +491,35 @@ func TestRivals(t *testing.T) {
 		}
 	}
 }
+
+func TestLossyLinkYieldsToARelay(t *testing.T) {
+	for seed := range uint64(6) {
+		s, relays, homes := newRelaySimulation(t, seed)
+		a, b, relay := homes[0], relays[0], relays[1]
+		s.hosts = s.hosts[:3]
+		s.run(10 * time.Second)
+		s.impair = func(from, to *simHost, _ netip.Addr) (i impairment) {
+			if from == a && to == b || seed%2 == 0 && from == b && to == a {
+				i.loss = 0.3
+			}
+			return i
+		}
+		relayed := 0
+		for range 60 {
+			s.run(time.Minute)
+			if s.send(a, b) == 2 && s.send(b, a) == 2 {
+				relayed++
+			}
+		}
+		if relayed < 48 {
+			t.Errorf("seed %d: the relay carried the traffic in %d of 60 minutes", seed, relayed)
+		}
+		s.impair = nil
+		if relay.dead = seed < 3; relay.dead {
+			s.run(15 * time.Second)
+		} else {
+			s.run(maxDetour)
+		}
+		s.expect("after the detour")
+	}
+}
