@@ -72,6 +72,8 @@ type Options struct {
 	// Exclusive, if set, reports whether only Aliases can answer a name for the client. Such a
 	// name is neither a short name nor forwarded.
 	Exclusive func(name string, from netip.Addr) bool
+	// ForwardOnly, if set, reports whether Catalog is hidden from a query. Aliases and Exclusive take precedence.
+	ForwardOnly func(name string, from netip.Addr) bool
 	// Prepare, if set, returns a function if Aliases cannot answer yet. The server calls that
 	// function, which may block briefly, before it answers. If the function returns false, the
 	// response is SERVFAIL.

@@ -42,14 +42,16 @@ type zone struct {
 	aliased      func(name string, from netip.Addr) []client.ServiceInstance // may be nil
 	forwardFirst func(name string) bool                                      // may be nil
 	exclusive    func(name string, from netip.Addr) bool                     // may be nil
+	forwardOnly  func(name string, from netip.Addr) bool                     // may be nil
 }
 
 func newZone(o Options) (zone, error) {
 	z := zone{
 		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, maxAddresses: o.MaxAddresses, aliased: o.Aliases, forwardFirst: o.ForwardFirst, exclusive: o.Exclusive,
-		ttl:        uint32(o.TTL / time.Second),
-		domain:     dns.CanonicalName(strings.TrimPrefix(cmp.Or(o.Domain, DefaultDomain), ".")),
-		datacenter: strings.ToLower(cmp.Or(o.Datacenter, DefaultDatacenter)),
+		forwardOnly: o.ForwardOnly,
+		ttl:         uint32(o.TTL / time.Second),
+		domain:      dns.CanonicalName(strings.TrimPrefix(cmp.Or(o.Domain, DefaultDomain), ".")),
+		datacenter:  strings.ToLower(cmp.Or(o.Datacenter, DefaultDatacenter)),
 	}
 	switch {
 	case !validName.MatchString(z.domain) || len(z.domain) > 128:
@@ -81,12 +83,15 @@ func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string, f
 	exclusive := !inZone && z.exclusive != nil && z.exclusive(strings.TrimSuffix(name, "."), from)
 	if len(instances) > 0 {
 		exists = b.addContainers(instances)
-		if exists && z.forwardFirst != nil && z.forwardFirst(strings.TrimSuffix(name, ".")) {
+		if exists && !exclusive && z.forwardFirst != nil && z.forwardFirst(strings.TrimSuffix(name, ".")) {
 			r.Authoritative = true
 			return q.Name, true
 		}
 	} else if exclusive {
 		_, err = z.catalog.Instances(name) // until the catalog has synced, the name may exist
+	} else if z.forwardOnly != nil && z.forwardOnly(strings.TrimSuffix(name, "."), from) {
+		r.Rcode = dns.RcodeRefused
+		return q.Name, false
 	} else if inZone {
 		exists, err = b.lookup(relative)
 	} else if ip, ok := parseReverse(name); ok {
