@@ -30,6 +30,7 @@ type aliasIndex struct {
 	askers   map[netip.Addr]asker // by the address of a container
 
 	reservations []reservation // oldest first
+	own          ownNames
 }
 
 // A reservation keeps a name on a named network from leading to another project while its own
@@ -40,7 +41,7 @@ type reservation struct {
 	expires time.Time
 }
 
-// A scopedName is ALIAS, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
+// A scopedName is ALIAS, ALIAS.NETWORK, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
 type scopedName struct {
 	network string // as in Container
 	name    string
@@ -51,8 +52,9 @@ type scope struct{ network, project string }
 
 // An asker is the container that has sent a query.
 type asker struct {
-	project  string
-	networks []string // as in Container; in order of preference
+	project   string
+	networks  []string // as in Container; in order of preference
+	dependsOn []string // as in Container
 }
 
 func qualifiedName(alias, qualifier string) string {
@@ -60,7 +62,7 @@ func qualifiedName(alias, qualifier string) string {
 }
 
 func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
-	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}, nil}
+	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}, nil, nil}
 	for _, i := range instances {
 		x.services[strings.ToLower(i.Service.Name)] = true
 		c, ok := containerOf(i.Service)
@@ -68,7 +70,7 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 			continue
 		}
 		project := strings.ToLower(c.Project)
-		x.askers[c.Addr] = asker{project, []string{c.Network}}
+		x.askers[c.Addr] = asker{project: project, networks: []string{c.Network}}
 		if c.Network != "" {
 			c.Aliases = append(c.Aliases, c.Name)
 		}
@@ -78,6 +80,9 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 				continue
 			}
 			names[alias] = true
+			if c.Network != "" { // as in Docker's own DNS
+				names[alias+"."+c.Network] = true
+			}
 			for _, qualifier := range []string{project, c.Network} {
 				if qualifier != "" {
 					names[qualifiedName(alias, qualifier)] = true

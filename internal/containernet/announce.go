@@ -173,7 +173,7 @@ func (d *daemon) announce(ctx context.Context) error {
 	d.rosterMu.Unlock()
 	self := d.self()
 	if version != "" {
-		self.Level = protocol.WireGuard
+		self.Level = protocol.NetSurveys // which needs no more of the agent than WireGuard does
 	}
 	if self.WireGuard != nil {
 		if self.WireGuard.Links == nil || version == "" {

@@ -1,6 +1,7 @@
 package containernet
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -24,16 +25,19 @@ const (
 // asks. A container may ask before the runtime lists it, and may have the address of one that is
 // still listed. Askers is safe for concurrent use.
 type Askers struct {
-	self    func() Host
-	listing chan struct{} // wakes the task that lists the containers
+	self       func() Host
+	listing    chan struct{}               // wakes the task that lists the containers
+	route      func(context.Context) error // repairs the containers' routes, and calls noteAttached
+	quarantine quarantine
 
-	mu         sync.Mutex               // protects the fields below
-	containers []Container              // of the last listing that succeeded; never modified
-	answered   bool                     // the last listing succeeded
-	events     uint64                   // counts the runtime's events, starting at 1
-	seen       uint64                   // the value of events when the last listing started
-	updated    chan struct{}            // closed and replaced by each listing
-	deadlines  map[netip.Addr]time.Time // of the addresses that have asked since the last event
+	mu         sync.Mutex                // protects the fields below
+	containers []Container               // of the last listing that succeeded; never modified
+	answered   bool                      // the last listing succeeded
+	events     uint64                    // counts the runtime's events, starting at 1
+	seen       uint64                    // the value of events when the last listing started
+	updated    chan struct{}             // closed and replaced by each listing
+	deadlines  map[netip.Addr]time.Time  // of the addresses that have asked since the last event
+	inside     map[netip.Addr]netip.Addr // Attachment.Addr, by each address of the attachments that have Others
 }
 
 func newAskers(self func() Host) *Askers {
@@ -72,6 +76,38 @@ func (a *Askers) listed() (_ []Container, ok bool) {
 	return a.containers, a.answered
 }
 
+func (a *Askers) noteAttached(attached []Attachment) {
+	inside := map[netip.Addr]netip.Addr{}
+	for _, attachment := range attached {
+		for _, other := range attachment.Others {
+			inside[other], inside[attachment.Addr] = attachment.Addr, attachment.Addr
+		}
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.inside = inside
+}
+
+// canonical returns the address on one of meshkv's networks of the container that has addr, or else addr.
+func (a *Askers) canonical(addr netip.Addr) netip.Addr {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return cmp.Or(a.inside[addr], addr)
+}
+
+// hasOthers reports whether the container with that address is also on one of the engine's own networks.
+func (a *Askers) hasOthers(addr netip.Addr) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.inside[addr].IsValid()
+}
+
+// outside reports whether addr is on none of meshkv's networks.
+func (a *Askers) outside(addr netip.Addr) bool {
+	h := a.self()
+	return !h.Network.Range.Contains(addr) && !h.Block().Contains(addr)
+}
+
 // networkOf returns the network of an address, as in Container, and whether a container of this host can have it.
 func (a *Askers) networkOf(addr netip.Addr) (network string, local bool) {
 	h := a.self()
@@ -98,6 +134,7 @@ func (a *Askers) identify(addr netip.Addr) (who asker, ok bool) {
 	if slices.Sort(who.networks); who.networks[0] == "" {
 		who.networks = append(who.networks[1:], "")
 	}
+	who.dependsOn = containers[i].DependsOn
 	who.project = strings.ToLower(containers[i].Project)
 	return who, true
 }

@@ -1,11 +1,12 @@
 package containernet
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"reflect"
+	"net/netip"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -22,6 +23,7 @@ const runtimeTask, firewallTask = "runtime", "firewall"
 // The tasks under which a host reports the problems of one network.
 func bindingTask(network string) string { return "subnet of network " + network }
 func networkTask(network string) string { return "network " + network }
+func swarmTask(network string) string   { return "name of network " + network }
 
 // definitions returns the named networks that should exist, and whether they are known yet.
 func (d *daemon) definitions() (definitions []Definition, known bool) {
@@ -52,12 +54,12 @@ func (d *daemon) followDefinitions(ctx context.Context) {
 	repeat(ctx, d.binding, runtimeInterval, func(ctx context.Context) error {
 		before := failed
 		definitions, _ := d.definitions()
-		admitted := d.self().admitted
+		admitted, checkRange := d.self().admitted, d.rangeChecker(ctx, definitions)
 		err := d.changeState(func(h *Host) error {
 			if h.Named.Epoch == 0 && len(definitions) > 0 { // others may still act on the record of an earlier owner of the subnet
 				h.Named.Epoch = uint64(time.Now().UnixMilli())
 			}
-			failed = h.bindAll(definitions, d.Kernel.CheckRange)
+			failed = h.bindAll(definitions, checkRange)
 			h.Named.catchUp(admitted)
 			return nil
 		})
@@ -72,49 +74,19 @@ func (d *daemon) followDefinitions(ctx context.Context) {
 	})
 }
 
-// maintainIsolation installs the firewall and routing rules when the networks change, and
-// periodically repairs them, until ctx is done. It closes installed after the first attempt.
-func (d *daemon) maintainIsolation(ctx context.Context, installed chan<- struct{}) {
-	release, err := d.Bridge.HoldDNS(d.self())
-	if err != nil {
-		d.stop(err)
-		return
+// rangeChecker returns the check of the range of this host's first named network. The host may
+// have missed the survey, and must not cut itself off.
+func (d *daemon) rangeChecker(ctx context.Context, definitions []Definition) func(netip.Prefix) error {
+	self := d.self()
+	hosts := append(peersOf(self, self.admitted), self)
+	var members []client.Member
+	if len(definitions) > 0 && len(self.Named.Networks) == 0 {
+		members, _ = d.Cluster.Members(ctx) // without the agent, the hosts' records provide their addresses
 	}
-	defer func() {
-		if err := release(); err != nil {
-			d.Logger.Warn("cannot stop redirecting DNS queries", "err", err)
-		}
-	}()
-	tick := time.NewTicker(repairInterval)
-	defer tick.Stop()
-	var last []Segment
-	for repair := true; ; {
-		self := d.self()
-		if segments := self.NamedSegments(); repair || !reflect.DeepEqual(segments, last) {
-			changes, err := d.Bridge.Isolate(ctx, self)
-			if len(changes) > 0 {
-				d.Logger.Info("configured the kernel", "changes", strings.Join(changes, ", "))
-			}
-			d.report(ctx, firewallTask, err)
-			if isolated := d.isolated.Load(); err == nil && (isolated == nil || !reflect.DeepEqual(*isolated, segments)) {
-				d.isolated.Store(&segments)
-				wait.Notify(d.networks)
-				wait.Notify(d.containerRoutes)
-			}
-			last = segments
-		}
-		if installed != nil {
-			close(installed)
-			installed = nil
-		}
-		select {
-		case <-d.isolation:
-			repair = false
-		case <-tick.C:
-			repair = true
-		case <-ctx.Done():
-			return
-		}
+	listUses := sync.OnceValues(d.Kernel.Uses)
+	return func(r netip.Prefix) error {
+		uses, err := listUses()
+		return cmp.Or(err, checkBlocks(r, hosts, append(memberUses(members, hosts), uses...)))
 	}
 }
 
@@ -137,11 +109,18 @@ func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
 		ready()
 	}
 	self, errs := d.self(), []error{err}
+	inventory := d.takeInventory(ctx)
 	for _, s := range self.NamedSegments() {
-		err := d.syncNamed(ctx, self, s)
-		d.report(ctx, networkTask(s.Name), err)
+		err := d.syncNamed(ctx, self, s, inventory)
+		failing, other := networkTask(s.Name), swarmTask(s.Name)
+		if slices.Contains(inventory.SwarmNetworks, s.Name) { // Swarm's workers act on this report
+			failing, other = other, failing
+		}
+		d.report(ctx, failing, err)
+		d.report(ctx, other, nil)
 		errs = append(errs, err)
 	}
+	d.reconnectStranded(ctx, inventory)
 	return errors.Join(errs...)
 }
 
@@ -158,21 +137,41 @@ func (d *daemon) requestShared(ctx context.Context) error {
 	}
 }
 
-func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment) error {
+// removeIfUnused removes the runtime's network for s, unless containers run on it.
+func (d *daemon) removeIfUnused(ctx context.Context, self Host, s Segment) (removed bool, err error) {
+	containers, err := runningContainers(ctx, d.Options, self)
+	if err != nil || slices.ContainsFunc(containers, func(c Container) bool { return c.Network == s.Name }) {
+		return false, err
+	}
+	if err := d.Runtime.Remove(ctx, s.Name); err != nil {
+		return false, err
+	}
+	d.Logger.Info("removed a network", "network", s.Name, "subnet", s.Subnet)
+	return true, nil
+}
+
+func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory Inventory) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if definitions, known := d.definitions(); known && !slices.ContainsFunc(definitions, func(def Definition) bool { return def.Name == s.Name }) {
-		containers, err := runningContainers(ctx, d.Options, self)
-		if err != nil || slices.ContainsFunc(containers, func(c Container) bool { return c.Network == s.Name }) {
-			return err
+	definitions, known := d.definitions()
+	def, defined := findDefinition(definitions, s.Name)
+	if def.legacy && s.Internal {
+		return errors.New("version 0.5 has defined it again as an ordinary network, but it stays internal on this host; remove it, and create it again")
+	}
+	// The two sides of a partition may have chosen different ranges. The next binding takes that of the definition.
+	if known && (!defined || s.Internal && !def.Internal || def.Range != self.Named.Range) {
+		removed, err := d.removeIfUnused(ctx, self, s)
+		if removed {
+			return d.changeState(func(h *Host) error { h.unbind(s.Name); return nil })
+		} else if defined && s.Internal && !def.Internal && err == nil {
+			return errors.New("it was created again without --internal, but stays internal on this host until its containers here have stopped")
 		}
-		if err := d.Runtime.Remove(ctx, s.Name); err != nil {
-			return err
-		}
-		d.Logger.Info("removed a network", "network", s.Name, "subnet", s.Subnet)
-		return d.changeState(func(h *Host) error { h.Named.unbind(s.Name); return nil })
+		return err
 	}
 	exists, err := d.Runtime.Inspect(ctx, self, s)
+	if err = cmp.Or(inventory.checkSwarm(s.Name, ""), err); err == nil {
+		err = d.yieldToSwarm(ctx, self, s, exists, inventory)
+	}
 	if !exists && err == nil {
 		isolated := d.isolated.Load()
 		if isolated == nil || !slices.ContainsFunc(*isolated, func(i Segment) bool { return i.Name == s.Name && i.Subnet == s.Subnet }) {
@@ -180,6 +179,7 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment) error {
 			return d.changeState(func(h *Host) error { h.Named.setReady(s.Name, false); return nil })
 		}
 		if err = d.Runtime.Create(ctx, self, s); err == nil {
+			wait.Notify(d.networks) // it may have stranded containers
 			d.Logger.Info("created a network", "network", s.Name, "subnet", s.Subnet)
 		}
 	}

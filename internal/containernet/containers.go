@@ -22,8 +22,13 @@ type Container struct {
 	Project    string   // its Compose project, if any
 	DependsOn  []string // the services of its project that Compose starts beside it
 	Unhealthy  bool     // it is paused, or its health check fails
+	Starting   bool     // it has WaitHealthyLabel, and its health check has not passed yet
+	Ports      []uint16 // its side of the published ports, if known
 	ResolvConf string   // path of its resolv.conf on the host, if known
 }
+
+// WaitHealthyLabel, with the value true, keeps a starting container out of the DNS answers that have a healthy one.
+const WaitHealthyLabel = "io.meshkv.wait-healthy"
 
 // An Attachment is the connection of a network namespace to one of the bridges. The kernel knows
 // it even while the runtime is down.
@@ -33,6 +38,11 @@ type Attachment struct {
 	// Misrouted means that packets for other hosts leave through another network. Engines
 	// give the default route to only one of a container's networks.
 	Misrouted bool
+	// WrongExit means that replies to the outside leave through another network than the request
+	// came from, or that an internal network has the default route although another could.
+	WrongExit bool
+	// Others are the namespace's addresses on the engine's own networks.
+	Others []netip.Addr
 }
 
 // A Bridge is the kernel's side of one host's containers. It is safe for concurrent use.
@@ -40,9 +50,13 @@ type Bridge interface {
 	// Isolate installs or repairs the firewall and routing rules of h, including the redirection
 	// of DNS queries, and describes the changes that it made. It needs no tunnel.
 	Isolate(ctx context.Context, h Host) (changes []string, err error)
+	// WatchKernel calls changed once it is watching, and whenever the work of Isolate or
+	// Kernel.Configure may need a repair, until ctx is done.
+	WatchKernel(ctx context.Context, changed func()) error
 	// Attachments lists the namespaces on the bridges, and reports whether it could enter all of them.
 	Attachments(h Host) (_ []Attachment, complete bool, err error)
 	// AddRoutes routes each network of the namespace of a through its bridge, and then DNSAddr.
+	// It also corrects a.WrongExit.
 	AddRoutes(h Host, a Attachment) error
 	// AllowsOnlyPort53 reports whether a firewall that the daemon cannot override has an
 	// exception for port 53, which version 0.3 used, and none for DNSPort.
@@ -71,8 +85,17 @@ func (d *daemon) followRuntime(ctx context.Context) {
 			return d.listContainers(ctx)
 		})
 	})
-	wg.Go(func() { repeat(ctx, names, runtimeInterval, d.syncNames) })
-	relist := time.AfterFunc(relistDelay, func() { wait.Notify(listing) })
+	published := make(chan struct{}, 1)
+	wg.Go(func() { d.endQuarantine(ctx, published) })
+	wg.Go(func() {
+		repeat(ctx, names, runtimeInterval, func(ctx context.Context) error { return d.syncNames(ctx, published) })
+	})
+	relist := time.AfterFunc(relistDelay, func() {
+		wait.Notify(listing)
+		if d.Runtime.Spec().Kind == CNI { // a reservation may have to be freed
+			wait.Notify(d.kernelEvents)
+		}
+	})
 	defer relist.Stop()
 	changed := func() {
 		d.askers.expire()
@@ -101,15 +124,21 @@ func (d *daemon) listContainers(ctx context.Context) error {
 		_ = d.routeContainers(ctx) // it reports its error, and its own task retries
 	}
 	d.askers.update(generation, containers, err == nil)
+	d.quarantine.release(containers)
+	wait.Notify(d.isolation)
+	wait.Notify(d.containerRoutes) // they depend on the published ports
 	return err
 }
 
-// syncNames publishes the names of the containers.
-func (d *daemon) syncNames(ctx context.Context) (err error) {
-	if containers, ok := d.askers.listed(); ok {
-		err = publishNames(ctx, d.Catalog, containers, d.Logger)
-	} else {
+// syncNames publishes the names of the containers, and then notifies published.
+func (d *daemon) syncNames(ctx context.Context, published chan<- struct{}) (err error) {
+	if containers, ok := d.askers.listed(); !ok {
 		err = d.withdrawStopped(ctx)
+	} else if err = publishNames(ctx, d.Catalog, containers, d.Logger); err == nil {
+		wait.Notify(published)
+		err = d.savePublished(containers)
+	} else if d.namesCorrected(ctx) {
+		wait.Notify(published)
 	}
 	d.report(ctx, "names", err)
 	return err
@@ -136,17 +165,30 @@ func (d *daemon) withdrawStopped(ctx context.Context) error {
 }
 
 // routeContainers repairs the routes of the containers that are also on other networks.
+// Concurrent calls share a pass that has started after all of them.
 func (d *daemon) routeContainers(ctx context.Context) error {
+	before := d.routing.passes.Load()
+	d.routing.Lock()
+	defer d.routing.Unlock()
+	if d.routing.passes.CompareAndSwap(before, before+1) {
+		d.routing.err = d.routeAttached(ctx)
+	}
+	return d.routing.err
+}
+
+func (d *daemon) routeAttached(ctx context.Context) error {
 	self := d.self()
+	self.Containers, _ = d.askers.listed()
 	attached, _, err := d.Bridge.Attachments(self) // "net status" names a container that remains misrouted
 	for _, a := range attached {
-		if !a.Misrouted {
+		if !a.Misrouted && !a.WrongExit {
 			continue
 		}
 		if failed := d.Bridge.AddRoutes(self, a); !errors.Is(failed, fs.ErrNotExist) { // unless it has just stopped
 			err = errors.Join(err, failed)
 		}
 	}
+	d.askers.noteAttached(attached)
 	d.report(ctx, "container routes", err)
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
@@ -19,8 +20,7 @@ import (
 )
 
 const (
-	// repairInterval is how often the daemon compares the kernel with the desired state,
-	// and how soon it retries a task that failed.
+	// repairInterval is how soon the daemon retries a task that failed.
 	repairInterval = 2 * time.Second
 	// runtimeInterval is how often the daemon queries a runtime that reports no events.
 	runtimeInterval = 15 * time.Second
@@ -60,6 +60,8 @@ type Options struct {
 	MTU int
 	// AnySource sets Host.AnySource. Default: the value of the last run, and false for a new host.
 	AnySource *bool
+	// AllowedRoutes sets Policy.AllowedRoutes.
+	AllowedRoutes []netip.Prefix
 	// NoRelay sets Reach.NoRelay.
 	NoRelay bool
 	// Refusal returns why the cluster has refused this machine's agent, if that has the given name, or "".
@@ -84,6 +86,8 @@ type daemon struct {
 	routes, peers, announcement, allocation, saving chan struct{}
 	// These wake followDefinitions, maintainIsolation, syncNetworks and routeContainers.
 	binding, isolation, networks, containerRoutes chan struct{}
+	// kernelEvents wakes followKernel, which has maintainIsolation and maintainKernel check everything.
+	kernelEvents, repairRules, repairTunnel chan struct{}
 	// create passes requests to create the runtime's network to the goroutine that owns
 	// the kernel, which replies on the given channel.
 	create chan chan error
@@ -93,15 +97,23 @@ type daemon struct {
 	announced            atomic.Pointer[[]byte] // the record that announce wrote last
 	signature, extension signature              // owned by announce
 
-	named    atomic.Pointer[client.Map] // the definitions; nil until the agent answers
-	isolated atomic.Pointer[[]Segment]  // the named networks whose rules the kernel has
-	askers   *Askers
+	named      atomic.Pointer[client.Map] // the definitions; nil until the agent answers
+	isolated   atomic.Pointer[[]Segment]  // the named networks whose rules the kernel has
+	askers     *Askers
+	quarantine *quarantine               // that of askers
+	stranded   map[StoppedContainer]bool // whose failure is logged; owned by syncNetworks
 
 	rosterMu     sync.Mutex  // protects the fields below; acquired before mu
 	hosts        *client.Map // nil until its first snapshot is complete
 	roster       *roster
 	rejected     map[string]error // by the roster's last update
 	trustVersion string           // of the roster's verifier; empty until the agent has answered
+
+	routing struct { // of routeContainers
+		sync.Mutex // held during a pass; protects err
+		passes     atomic.Uint64
+		err        error
+	}
 
 	stateMu sync.Mutex // serializes changeState; acquired before mu
 
@@ -127,10 +139,14 @@ func Run(ctx context.Context, o Options) error {
 	}
 	defer unlock()
 	d := &daemon{Options: o, problems: map[string]string{}, create: make(chan chan error)}
-	for _, wake := range []*chan struct{}{&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving, &d.binding, &d.isolation, &d.networks, &d.containerRoutes} {
+	for _, wake := range []*chan struct{}{
+		&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving, &d.binding, &d.isolation, &d.networks, &d.containerRoutes,
+		&d.kernelEvents, &d.repairRules, &d.repairTunnel,
+	} {
 		*wake = make(chan struct{}, 1)
 	}
 	d.askers = newAskers(d.self)
+	d.askers.route, d.quarantine = d.routeContainers, &d.askers.quarantine
 	if d.state, err = join(ctx, o); err == nil {
 		if err = d.runWhileAdmitted(ctx); errors.Is(err, errRenamed) { // a clone must not answer for the original
 			err = errors.Join(err, o.Kernel.RemoveTunnel())
@@ -163,6 +179,7 @@ func (d *daemon) run(ctx context.Context) (err error) {
 
 	// The rules come first, so that no packet is forwarded without them.
 	d.refresh()
+	d.startQuarantine(ctx)
 	installed := make(chan struct{})
 	wg.Go(func() { d.maintainIsolation(ctx, installed) })
 	select {
@@ -172,6 +189,7 @@ func (d *daemon) run(ctx context.Context) (err error) {
 	}
 	wg.Go(func() { d.stop(d.followAgent(ctx)) })
 	wg.Go(func() { d.stop(d.watchRefusal(ctx)) })
+	wg.Go(func() { d.followKernel(ctx) })
 	wg.Go(func() { d.maintainPeers(ctx) })
 	wg.Go(func() { d.saveRoster(ctx) })
 	wg.Go(func() { d.followRuntime(ctx) })
@@ -212,6 +230,7 @@ func (d *daemon) followAgent(ctx context.Context) (err error) {
 			d.changeRoster(func() { d.hosts = hosts })
 			wg.Go(func() { repeat(ctx, nil, trustInterval, d.followTrust) })
 			wg.Go(func() { repeat(ctx, d.announcement, confirmInterval, d.announce) })
+			wg.Go(func() { d.answerSurveys(ctx) })
 			wg.Go(func() { d.followDefinitions(ctx) })
 			wg.Go(func() { repeat(ctx, d.allocation, confirmInterval, d.confirm) })
 		case <-hosts.Done():

@@ -14,6 +14,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 const (
@@ -28,13 +29,42 @@ const (
 // A Definition asks every host for a named network. It holds no subnets, so concurrent
 // definitions with one name describe the same network.
 type Definition struct {
-	Name  string       `json:"name"`
-	Range netip.Prefix `json:"range"` // of all named networks
+	Name     string
+	Range    netip.Prefix // of all named networks
+	Internal bool         // see Policy
+
+	legacy bool // version 0.5 wrote it, possibly over that of an internal network
+}
+
+// A definitionRecord is a stored Definition. That of an internal network has no Range, so that
+// version 0.5 ignores it instead of creating an ordinary network.
+type definitionRecord struct {
+	Name          string       `json:"name"`
+	Range         netip.Prefix `json:"range,omitzero"`
+	InternalRange netip.Prefix `json:"internal_range,omitzero"`
+	Open          bool         `json:"open,omitempty"` // it is not internal on purpose; version 0.5 omits this
+}
+
+func (d Definition) record() definitionRecord {
+	if d.Internal {
+		return definitionRecord{Name: d.Name, InternalRange: d.Range}
+	}
+	return definitionRecord{Name: d.Name, Range: d.Range, Open: true}
 }
 
 func decodeDefinition(e client.Entry) (d Definition, ok bool) {
-	err := json.Unmarshal(e.Value, &d)
+	var r definitionRecord
+	err := json.Unmarshal(e.Value, &r)
+	d = Definition{r.Name, cmp.Or(r.InternalRange, r.Range), r.InternalRange.IsValid(), r.Range.IsValid() && !r.Open}
 	return d, err == nil && e.Key == definitionPrefix+d.Name && CheckName(d.Name) == nil && d.Range.IsValid()
+}
+
+func findDefinition(definitions []Definition, name string) (Definition, bool) {
+	i := slices.IndexFunc(definitions, func(d Definition) bool { return d.Name == name })
+	if i < 0 {
+		return Definition{}, false
+	}
+	return definitions[i], true
 }
 
 // A NetworkStatus describes the shared network or a named one.
@@ -45,6 +75,29 @@ type NetworkStatus struct {
 	Removed    bool              `json:"removed,omitempty"`
 	Hosts      []SegmentStatus   `json:"hosts"` // every host, unless the network is removed
 	Containers []ContainerStatus `json:"containers"`
+	Internal   bool              `json:"internal,omitempty"` // see Policy
+	// Notes are remarks on the creation or removal of the network.
+	Notes []string `json:"notes,omitempty"`
+}
+
+// ReadyHosts counts the hosts that have the network, and whose agent is alive.
+func (n NetworkStatus) ReadyHosts() (count int) {
+	for _, h := range n.Hosts {
+		if h.Ready && h.Agent == client.MemberAlive {
+			count++
+		}
+	}
+	return count
+}
+
+// failures describes each live host that cannot create the network.
+func (n NetworkStatus) failures() (failures []string) {
+	for _, h := range n.Hosts {
+		if !n.Removed && h.Problem != "" && h.Agent == client.MemberAlive {
+			failures = append(failures, h.Name+": "+h.Problem)
+		}
+	}
+	return failures
 }
 
 // A SegmentStatus describes a network on one host.
@@ -56,6 +109,7 @@ type SegmentStatus struct {
 	Problem string              `json:"problem,omitempty"`
 
 	supported bool // the host's record shows that its daemon knows named networks
+	level     int  // as in Host
 }
 
 // Describe returns the state of the network on one of its hosts, in words.
@@ -75,6 +129,8 @@ func (n NetworkStatus) Describe(h SegmentStatus) string {
 		return h.Problem
 	case h.Subnet.IsValid():
 		return "not ready yet; its runtime has not finished creating the network"
+	case n.Internal && h.level < protocol.NetSurveys:
+		return "not ready; an internal network needs version 0.6 of 'meshkv net run'"
 	case h.supported:
 		return "not ready yet; 'meshkv net run' there is slow or stopped"
 	}
@@ -111,7 +167,7 @@ func Networks(ctx context.Context, c client.Cluster, catalog client.ServiceCatal
 		}
 	}
 	for _, d := range definitions {
-		named[d.Name] = NetworkStatus{Name: d.Name, Range: d.Range}
+		named[d.Name] = NetworkStatus{Name: d.Name, Range: d.Range, Internal: d.Internal}
 	}
 	networks := slices.SortedFunc(maps.Values(named), func(a, b NetworkStatus) int { return strings.Compare(a.Name, b.Name) })
 	networks = slices.Insert(networks, 0, NetworkStatus{Name: NetworkName, Range: hosts[0].Network.Range})
@@ -141,21 +197,16 @@ func FindNetwork(networks []NetworkStatus, name string) (NetworkStatus, error) {
 }
 
 func segmentStatus(h HostStatus, network string) SegmentStatus {
-	s := SegmentStatus{Name: h.Name, Agent: h.Agent, supported: h.Named.Epoch > 0 || h.Reach.Measures}
+	s := SegmentStatus{Name: h.Name, Agent: h.Agent, supported: h.Named.Epoch > 0 || h.Reach.Measures, level: h.Level}
 	if b, ok := h.Named.find(network); ok {
 		s.Subnet, s.Ready = h.subnetOf(b), b.Ready
 	} else if network == NetworkName {
 		s.Subnet, s.Ready = h.Subnet, true
 	}
-	problems := map[string]string{}
-	for _, p := range h.Problems {
-		task, text, _ := strings.Cut(p, ": ")
-		problems[task] = text
-	}
 	// While the runtime does not answer, the host does not update the problem of each network.
-	s.Problem = cmp.Or(problems[bindingTask(network)], problems[runtimeTask], problems[networkTask(network)])
+	s.Problem = cmp.Or(h.problemOf(bindingTask(network)), h.problemOf(runtimeTask), h.problemOf(swarmTask(network)), h.problemOf(networkTask(network)))
 	if s.Ready = s.Ready && s.Problem == ""; !s.Ready {
-		s.Problem = cmp.Or(s.Problem, problems[firewallTask])
+		s.Problem = cmp.Or(s.Problem, h.problemOf(firewallTask))
 	}
 	return s
 }
@@ -193,112 +244,6 @@ func readNamed(ctx context.Context, c client.Cluster) (hosts []Host, definitions
 		}
 	}
 	return hosts, definitions, nil
-}
-
-// CreateNetwork defines a named network, unless it exists. It needs no quorum. A zero d.Range
-// selects the range that is in use, or else the default. The first network's range must pass checkRange.
-func CreateNetwork(ctx context.Context, c client.Cluster, d Definition, checkRange func(netip.Prefix) error) error {
-	if err := CheckName(d.Name); err != nil {
-		return err
-	}
-	hosts, definitions, err := readNamed(ctx, c)
-	if err != nil {
-		return err
-	}
-	var inUse netip.Prefix
-	for _, other := range definitions {
-		inUse = cmp.Or(inUse, other.Range)
-	}
-	for _, h := range hosts {
-		inUse = cmp.Or(inUse, h.Named.Range)
-	}
-	d.Range = cmp.Or(d.Range, inUse, hosts[0].Network.defaultNamedRange())
-	if err := hosts[0].Network.checkNamedRange(d.Range); err != nil {
-		return err
-	}
-	switch {
-	case slices.Contains(definitions, d):
-		return nil
-	case len(definitions) >= MaxNamed:
-		return fmt.Errorf("%w: there are already %d named networks, and a host has room for %d; remove one with 'meshkv net rm'", client.ErrPoolExhausted, len(definitions), MaxNamed)
-	case !inUse.IsValid():
-		if err := checkRange(d.Range); err != nil {
-			return rangeError(err)
-		}
-		if err := checkMembers(ctx, c, hosts, d.Range); err != nil {
-			return err
-		}
-	case d.Range != inUse:
-		return fmt.Errorf("%w: the named networks use the range %v; to change it, first remove all of them", client.ErrConflict, inUse)
-	}
-	value, err := json.Marshal(d)
-	if err != nil {
-		return err
-	}
-	ks, err := c.Keyspace(ctx, HostsKeyspace)
-	if err == nil {
-		_, err = ks.Put(ctx, definitionPrefix+d.Name, value, &client.PutOptions{Durable: true})
-	}
-	return err
-}
-
-// checkMembers returns an error if r contains the address of a member or of a tunnel. A host that reaches it through
-// its default gateway has no overlapping route, and once it is cut off, it may not learn of a removal.
-func checkMembers(ctx context.Context, c client.Cluster, hosts []Host, r netip.Prefix) error {
-	members, err := c.Members(ctx)
-	if err != nil {
-		return fmt.Errorf("list members: %w", err)
-	}
-	owners := map[netip.Addr]string{}
-	for _, m := range members {
-		if addr, err := netip.ParseAddrPort(m.Addr); err == nil && m.Status != client.MemberLeft {
-			owners[addr.Addr()] = m.Name
-		}
-	}
-	for _, h := range hosts {
-		owners[h.Underlay], owners[h.LocalAddr()] = h.Name, h.Name
-	}
-	for _, addr := range slices.SortedFunc(maps.Keys(owners), netip.Addr.Compare) {
-		if r.Contains(addr) {
-			return rangeError(fmt.Errorf("the range %v contains %v, the address of %s", r, addr, owners[addr]))
-		}
-	}
-	return nil
-}
-
-// rangeError replaces the advice in an error of Kernel.CheckRange, which concerns the shared network.
-func rangeError(err error) error {
-	cause, _, _ := strings.Cut(strings.TrimPrefix(err.Error(), client.ErrConflict.Error()+": "), "; ")
-	return fmt.Errorf("%w: %s; choose another range with 'meshkv net create NAME --range', after removing any named networks", client.ErrConflict, cause)
-}
-
-// RemoveNetwork deletes the definition of a named network, unless the agent knows of containers
-// on it. It needs no quorum. Each host keeps its subnet until it has no container there.
-func RemoveNetwork(ctx context.Context, c client.Cluster, catalog client.ServiceCatalog, name string) error {
-	if name == NetworkName {
-		return fmt.Errorf("%w: %s is the shared network; 'meshkv net leave' removes it from a host", client.ErrBadRequest, name)
-	}
-	networks, err := Networks(ctx, c, catalog)
-	if err != nil {
-		return err
-	}
-	n, err := FindNetwork(networks, name)
-	if err != nil {
-		return err
-	}
-	if containers := n.Containers; len(containers) > 0 {
-		var names []string
-		for _, c := range containers[:min(len(containers), maxNamedHosts)] {
-			names = append(names, c.Name+" on "+c.Host)
-		}
-		return fmt.Errorf("%w: the network %s is in use by %s; remove all its containers first, or run 'meshkv force-leave' for a host that is gone",
-			client.ErrConflict, name, strings.Join(names, ", "))
-	}
-	ks, err := c.Keyspace(ctx, HostsKeyspace)
-	if err == nil {
-		_, err = ks.Delete(ctx, definitionPrefix+name, &client.DeleteOptions{Durable: true})
-	}
-	return err
 }
 
 // AwaitHosts waits briefly until the live hosts have created or removed a network, or report why

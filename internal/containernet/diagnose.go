@@ -26,6 +26,8 @@ type Prober interface {
 	Ping(ctx context.Context, to netip.Addr, sizes []int) (rtts []time.Duration, err error)
 	// Route returns the route that the kernel chooses for an address. It is safe for concurrent use.
 	Route(to netip.Addr) (Route, error)
+	// ForeignRoutes lists the routes of other programs in all tables, except for default routes.
+	ForeignRoutes() ([]Use, error)
 	// ForwardingBlocked describes a setting that keeps h, the local host, from forwarding
 	// its containers' packets. The cause is empty if there is none.
 	ForwardingBlocked(ctx context.Context, h Host) (cause, fix string, err error)
@@ -237,7 +239,9 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil }); i >= 0 {
 		return fmt.Errorf("probe %s: %w", r.Hosts[i].Name, errs[i])
 	}
-	return nil
+	routes, err := o.Prober.ForeignRoutes()
+	r.checkRoutes(self, routes, local.incomplete || local.sources[NetworkName].Addr.IsValid())
+	return err
 }
 
 // Running reports whether a daemon uses the state directory.

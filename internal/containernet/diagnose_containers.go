@@ -68,6 +68,7 @@ type containerProbe struct {
 	// the host does so if it has no usable container.
 	sources     map[string]Attachment
 	connections chan struct{} // a semaphore
+	incomplete  bool          // some containers could not be examined
 }
 
 // probeContainers checks the routes and the DNS of this host's containers, and the path
@@ -82,6 +83,7 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 	if err != nil {
 		return p, err
 	} else if !complete {
+		p.incomplete = true
 		r.Notes = append(r.Notes, "some containers were not examined, because their network namespaces are not accessible; run the command as root")
 	}
 	containers, _ := containersOf(ctx, o.Runtime, p.self) // the daemon reports a runtime that is down
@@ -90,7 +92,11 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 	}
 	if o.Cluster != nil {
 		all, _ := o.Catalog.Instances(ctx, &client.ServiceQuery{Tags: []string{ContainerTag}}) // the caller repeats the query, and reports its error
-		r.Notes = append(r.Notes, nameNotes(containers, newAliasIndex(all.Instances))...)
+		x := newAliasIndex(all.Instances)
+		r.Notes = append(r.Notes, nameNotes(containers, x)...)
+		if p.self.Runtime == Docker {
+			r.Notes = append(r.Notes, shadowNotes(containers, x)...)
+		}
 	}
 	if misrouted := slices.DeleteFunc(slices.Clone(attached), func(a Attachment) bool { return !a.Misrouted }); len(misrouted) > 0 {
 		r.add(problem.NetForward, fmt.Sprintf("packets for other hosts leave %s through another network", p.describe(misrouted)),
@@ -132,7 +138,7 @@ func nameNotes(local []Container, x aliasIndex) (notes []string) {
 	// Docker answers a name that exists on the host by itself, whoever asks.
 	clashes := map[string]map[string][]string{} // the projects, by network and alias
 	for key, instances := range x.named {
-		if projects := projectsOf(instances); len(projects) > 1 && qualifierOf(key.name) == "" {
+		if projects := projectsOf(instances); len(projects) > 1 && qualifierOf(key.name) == "" && !strings.HasSuffix(key.name, "."+key.network) {
 			if clashes[key.network] == nil {
 				clashes[key.network] = map[string][]string{}
 			}
@@ -156,6 +162,29 @@ func nameNotes(local []Container, x aliasIndex) (notes []string) {
 				notes = append(notes, fmt.Sprintf("the service %s of the project %s runs on %s; if depends_on has started a second one, remove it, and use 'compose up --no-deps'",
 					service, c.Project, strings.Join(hosts, " and ")))
 			}
+		}
+	}
+	slices.Sort(notes)
+	return slices.Compact(notes)
+}
+
+// shadowNotes describes the local containers with which Docker answers, although only other replicas are healthy.
+func shadowNotes(local []Container, x aliasIndex) (notes []string) {
+	for _, c := range local {
+		if !c.Unhealthy && !c.Starting {
+			continue
+		}
+		qualifier := strings.ToLower(cmp.Or(c.Network, c.Project))
+		for _, alias := range append(slices.Clip(c.Aliases), c.Name) {
+			alias = strings.ToLower(alias)
+			if !slices.ContainsFunc(x.named[scopedName{c.Network, alias}], isHealthy) {
+				continue
+			}
+			fix := "use " + qualifiedName(alias, qualifier) + ", which follows their health"
+			if qualifier == "" {
+				fix = "put them on a named network, and use " + qualifiedName(alias, "NETWORK")
+			}
+			notes = append(notes, fmt.Sprintf("Docker answers the name %s with the local container %s, which is not healthy, although other replicas are; %s", alias, c.Name, fix))
 		}
 	}
 	slices.Sort(notes)

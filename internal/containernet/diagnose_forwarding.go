@@ -108,7 +108,7 @@ func (p *containerProbe) probeShared(peer Host, there []netip.Addr) (problem.Pro
 	if failed, err := p.silent(source, there); !failed {
 		return problem.Problem{}, err
 	}
-	if source != (Attachment{}) {
+	if source.Addr.IsValid() {
 		if failed, err := p.silent(Attachment{}, there); !failed {
 			return hostProblem(problem.NetForward, peer.Name,
 				fmt.Sprintf("%s reaches the containers of %s, but %s does not: a FORWARD policy or rule on %[1]s, or one for this address on %[2]s, drops the packets",

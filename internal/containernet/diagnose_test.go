@@ -42,6 +42,7 @@ func (p *fakePath) Ping(_ context.Context, to netip.Addr, sizes []int) ([]time.D
 
 func (p *fakePath) Route(netip.Addr) (Route, error)  { return p.route, nil }
 func (p *fakePath) Peers() ([]wireguard.Peer, error) { return []wireguard.Peer{p.peer}, p.deviceErr }
+func (p *fakePath) ForeignRoutes() ([]Use, error)    { return nil, nil }
 func (p *fakePath) LastError() string                { return "" }
 
 func (p *fakePath) Attachments(Host) ([]Attachment, bool, error) { return nil, true, nil }

@@ -81,8 +81,12 @@ type tunnelProbe struct {
 
 // examine probes the peer, and sets its round trip and loss. It returns the zero Problem if there is none.
 func (t tunnelProbe) examine(ctx context.Context, peer *HostStatus) (none problem.Problem, err error) {
-	var route Route // finally that of the subnet
-	for _, p := range [][2]netip.Prefix{{peer.Block(), peer.Named.Range}, {peer.Subnet, peer.Network.Range}} {
+	var route Route        // finally that of the subnet
+	var block netip.Prefix // if this host routes it
+	if peer.Named.Range == t.self.Named.Range && !peer.Removed && (t.self.WireGuard == nil || peer.peer != nil) {
+		block = peer.Block()
+	}
+	for _, p := range [][2]netip.Prefix{{block, peer.Named.Range}, {peer.Subnet, peer.Network.Range}} {
 		addresses, within := p[0], p[1]
 		if !addresses.IsValid() {
 			continue

@@ -29,6 +29,7 @@ type fakeKernel struct {
 	mu      sync.Mutex // protects the fields below
 	addr    netip.Addr
 	locked  bool
+	uses    []Use
 	delay   time.Duration                     // of Configure
 	tunnel  *vxlan.Tables                     // nil without a VXLAN device
 	sources []netip.Addr                      // from which VXLAN is accepted
@@ -60,6 +61,11 @@ func (k *fakeKernel) Underlay(string, bool) (i Interface, err error) {
 func (k *fakeKernel) Admit(_ context.Context, _ Host, sources []netip.Addr) error {
 	k.with(func() { k.sources = sources })
 	return nil
+}
+
+func (k *fakeKernel) Uses() (uses []Use, err error) {
+	k.with(func() { uses = slices.Clone(k.uses) })
+	return uses, nil
 }
 
 func (k *fakeKernel) CheckRange(netip.Prefix) error      { return nil }
@@ -126,14 +132,18 @@ func (k *fakeKernel) Apply(c vxlan.Changes) error {
 
 // A fakeRuntime has the containers that a test sets.
 type fakeRuntime struct {
-	events chan struct{}
+	events, kernelEvents chan struct{}
 
-	mu         sync.Mutex // protects the fields below
-	exists     bool
-	containers []Container
-	networks   map[string]netip.Prefix // the named ones
-	isolated   []Segment               // the rules in the kernel
-	down       bool                    // it does not answer, although its containers may run
+	mu          sync.Mutex // protects the fields below
+	exists      bool
+	containers  []Container
+	networks    map[string]netip.Prefix // the named ones
+	isolated    []Segment               // the rules in the kernel
+	down        bool                    // it does not answer, although its containers may run
+	inventory   Inventory
+	role        SwarmRole
+	repairs     int // calls of Isolate
+	quarantined []netip.Addr
 }
 
 func (r *fakeRuntime) with(f func()) {
@@ -172,7 +182,7 @@ func (r *fakeRuntime) AddRoutes(Host, Attachment) error      { return nil }
 func (r *fakeRuntime) HoldDNS(Host) (func() error, error)    { return func() error { return nil }, nil }
 
 func (r *fakeRuntime) Isolate(_ context.Context, h Host) ([]string, error) {
-	r.with(func() { r.isolated = h.NamedSegments() })
+	r.with(func() { r.isolated, r.quarantined, r.repairs = h.NamedSegments(), h.Quarantined, r.repairs+1 })
 	return nil, nil
 }
 
@@ -204,11 +214,33 @@ func (r *fakeRuntime) Containers(context.Context, Host) (containers []Container,
 	return slices.Clone(r.containers), nil
 }
 
+func (r *fakeRuntime) Inventory(context.Context) (v Inventory, err error) {
+	r.with(func() { v = r.inventory })
+	return v, nil
+}
+
+func (r *fakeRuntime) SwarmRole(context.Context) (role SwarmRole, err error) {
+	r.with(func() { role = r.role })
+	return role, nil
+}
+
+func (r *fakeRuntime) Reconnect(context.Context, StoppedContainer) error {
+	return errors.ErrUnsupported
+}
+
 func (r *fakeRuntime) Watch(ctx context.Context, changed func()) error {
+	return relayEvents(ctx, r.events, changed)
+}
+
+func (r *fakeRuntime) WatchKernel(ctx context.Context, changed func()) error {
+	return relayEvents(ctx, r.kernelEvents, changed)
+}
+
+func relayEvents(ctx context.Context, events <-chan struct{}, changed func()) error {
 	for {
 		changed()
 		select {
-		case <-r.events:
+		case <-events:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -233,7 +265,8 @@ type testHost struct {
 func newHost(t *testing.T, m *nodetest.Machine, number int, token string) *testHost {
 	h := &testHost{
 		Machine: m, t: t, token: token, cancel: func() {}, done: make(chan struct{}),
-		kernel: &fakeKernel{addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)})}, runtime: &fakeRuntime{events: make(chan struct{}, 1), networks: map[string]netip.Prefix{}},
+		kernel:  &fakeKernel{addr: netip.AddrFrom4([4]byte{192, 0, 2, byte(number)})},
+		runtime: &fakeRuntime{kernelEvents: make(chan struct{}, 1), events: make(chan struct{}, 1), networks: map[string]netip.Prefix{}},
 	}
 	close(h.done)
 	h.options = Options{

@@ -54,7 +54,11 @@ type Host struct {
 	Named              Named  `json:"named,omitzero"`
 	ExtensionSignature []byte `json:"extension_signature,omitempty"` // of the extension, with the certificate of Attestation
 
-	// These are neither stored nor announced.
+	// These are not announced, and State stores only Policy.
+
+	Policy      Policy       `json:"-"`
+	Containers  []Container  `json:"-"` // for Bridge.Attachments and Bridge.AddRoutes
+	Quarantined []netip.Addr `json:"-"` // accept no connections from other hosts; see quarantine
 
 	bindsPort53 bool   // see Bridge.AllowsOnlyPort53
 	admitted    []Host // the hosts that the roster admits; never modified
@@ -209,4 +213,26 @@ func successor(self Host, hosts []Host) (Host, bool) {
 		}
 	}
 	return Host{}, false
+}
+
+// problemOf returns the problem that the host reports for a task, or "".
+func (h Host) problemOf(task string) string {
+	for _, p := range h.Problems {
+		if text, ok := strings.CutPrefix(p, task+": "); ok {
+			return text
+		}
+	}
+	return ""
+}
+
+// AllowedRoutes returns Policy.AllowedRoutes without the subnets of the hosts, whose packets must stay in the tunnel.
+func (h Host) AllowedRoutes() (allowed []netip.Prefix) {
+	taken := []netip.Prefix{h.Subnet}
+	for _, peer := range h.admitted {
+		taken = append(taken, peer.Subnet)
+	}
+	for _, r := range h.Policy.AllowedRoutes {
+		allowed = append(allowed, Subtract(r, taken)...)
+	}
+	return allowed
 }

@@ -53,7 +53,7 @@ func join(ctx context.Context, o Options) (State, error) {
 	} else if !isNew && !s.Host.Local.IsValid() { // version 0.3 accepted any source, so NAT may be rewriting those of the peers
 		s.Host.AnySource = true
 	}
-	s.Runtime = o.Runtime.Spec()
+	s.Runtime, s.Host.Policy.AllowedRoutes = o.Runtime.Spec(), o.AllowedRoutes
 	s.Host.Name, s.Host.Runtime = cmp.Or(s.Host.Name, node.Name), s.Runtime.Kind
 	if s.Host.bindsPort53 = o.Bridge.AllowsOnlyPort53(ctx); s.Host.bindsPort53 {
 		o.Logger.Info("serving DNS on port 53, because the firewall allows only that port; no container can publish it", "preferred_port", DNSPort)
@@ -66,11 +66,16 @@ func join(ctx context.Context, o Options) (State, error) {
 		if _, err := containersOf(ctx, o.Runtime, s.Host); err != nil { // fail before allocating
 			return s, err
 		}
+		blocks := blockSurvey{Options: o, name: s.Host.Name}
 		if err := retry(ctx, o, "waiting to allocate a subnet", func(ctx context.Context) (err error) {
-			tunnel, err = Allocate(ctx, o.Cluster, o.Kernel.CheckRange, &s.Host)
+			tunnel, err = allocate(ctx, o.Cluster, o.Kernel.CheckRange, &blocks, &s.Host)
 			return err
 		}); err != nil {
 			return s, err
+		}
+		s.Host.restrict(blocks.definitions)
+		if blocks.inUse(s.Host.Network, s.Host.Subnet) {
+			o.Logger.Warn("this host's block of the named networks overlaps addresses that are in use", "err", checkBlocks(blocks.named, []Host{s.Host}, blocks.uses))
 		}
 	}
 	tunnel, _ = o.acceptable(tunnel, s.Host) // confirm reports the refusal
@@ -127,7 +132,52 @@ func localMember(ctx context.Context, c client.Cluster) (client.Member, error) {
 // Allocate makes one attempt to allocate a subnet to h.Name, and stores the result in h. It
 // first passes the network's range to checkRange, and returns any error from it. It also
 // returns the network's tunnel.
-func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, h *Host) (t Tunnel, err error) {
+func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, h *Host) (Tunnel, error) {
+	return allocate(ctx, c, checkRange, &blockSurvey{done: true}, h)
+}
+
+// A blockSurvey finds the subnets that a new host should avoid, because their blocks of the second range are in use.
+type blockSurvey struct {
+	Options
+	name string // of the new host
+
+	done        bool // the fields below are set
+	definitions []Definition
+	named       netip.Prefix
+	uses        []Use
+}
+
+// run asks the hosts, unless an earlier attempt to allocate has done so.
+func (b *blockSurvey) run(ctx context.Context, hosts []Host) (err error) {
+	if b.done || len(hosts) == 0 {
+		return nil
+	}
+	if _, b.definitions, err = readNamed(ctx, b.Cluster); err != nil {
+		return err
+	}
+	if b.named = rangeInUse(hosts, b.definitions); !b.named.IsValid() {
+		return nil
+	}
+	own, err := b.Kernel.Uses()
+	if err != nil {
+		return err
+	}
+	others := slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return h.Name == b.name })
+	q := question{Ranges: []netip.Prefix{b.named}}
+	f, err := survey(ctx, b.Cluster, others, q)
+	if len(f.silent) > 0 {
+		b.Logger.Info("choosing a subnet without the routes and connections of some hosts", "hosts", joinSome(f.silent, ", "))
+	}
+	b.uses, b.done = append(f.uses, summarize(own, q.Ranges)...), err == nil
+	return err
+}
+
+// inUse reports whether the block that belongs to a subnet of n is in use.
+func (b *blockSurvey) inUse(n Network, subnet netip.Prefix) bool {
+	return b.named.Addr().Is4() && checkBlocks(b.named, []Host{{Network: n, Subnet: subnet}}, b.uses) != nil
+}
+
+func allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, blocks *blockSurvey, h *Host) (t Tunnel, err error) {
 	// An agent that is still joining may not know which subnets are announced.
 	if status, err := c.Status(ctx); err != nil {
 		return t, err
@@ -149,8 +199,11 @@ func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefi
 	if err != nil {
 		return t, err
 	}
+	if err := blocks.run(ctx, hosts); err != nil {
+		return t, err
+	}
 	h.Network = p.network
-	if h.Subnet, err = p.choose(h.Name, hosts, info.Revision > epochRevision); err != nil {
+	if h.Subnet, err = p.choose(h.Name, hosts, info.Revision > epochRevision, blocks.inUse); err != nil {
 		return t, err
 	}
 	// A backup from before the switch to WireGuard names no tunnel, and VXLAN would send clear text.

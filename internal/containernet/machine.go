@@ -19,9 +19,12 @@ type Kernel interface {
 	// Underlay resolves an interface name or a local address. If mapped is true, it also
 	// accepts an address that NAT maps to this host. It is safe for concurrent use.
 	Underlay(nameOrAddr string, mapped bool) (Interface, error)
-	// CheckRange returns an error if r overlaps a route that the network did not create. It is
-	// safe for concurrent use.
+	// CheckRange returns an error if r, as the shared range, overlaps a route that the network did
+	// not create, or would cut off a name server or a connection. It is safe for concurrent use.
 	CheckRange(r netip.Prefix) error
+	// Uses lists the routes of all tables, the name servers and the peers of open connections,
+	// except for those of the network itself. It is safe for concurrent use.
+	Uses() ([]Use, error)
 	// Configure creates or repairs the tunnel device of h, and describes the changes that
 	// it made. It deletes the device of the other kind of tunnel,
 	// unless the host is switching.
@@ -69,6 +72,7 @@ type Runtime interface {
 	Spec() RuntimeSpec
 	// Inspect reports whether the runtime has a network with the name of s, a segment of h. If
 	// that network does not match s, or Create did not make it, Inspect also returns an error.
+	// A segment without a subnet matches any.
 	Inspect(ctx context.Context, h Host, s Segment) (exists bool, err error)
 	// Create creates the network for s, a segment of h.
 	Create(ctx context.Context, h Host, s Segment) error
@@ -76,6 +80,10 @@ type Runtime interface {
 	Remove(ctx context.Context, name string) error
 	// Containers lists the running containers on the segments of h.
 	Containers(ctx context.Context, h Host) ([]Container, error)
+	Inventory(ctx context.Context) (Inventory, error)
+	SwarmRole(ctx context.Context) (SwarmRole, error)
+	// Reconnect connects a stranded container to the network that now has the name of its own.
+	Reconnect(ctx context.Context, c StoppedContainer) error
 	// Watch calls changed once it is watching, and whenever the network or its containers
 	// may have changed. It returns when ctx is done or the runtime stops.
 	Watch(ctx context.Context, changed func()) error

@@ -104,7 +104,7 @@ func (h *Host) bindAll(definitions []Definition, checkRange func(netip.Prefix) e
 				continue
 			}
 			if err := checkRange(d.Range); err != nil {
-				failed[d.Name] = rangeError(err)
+				failed[d.Name] = err
 				continue
 			}
 			h.Named.Range = d.Range
@@ -115,7 +115,23 @@ func (h *Host) bindAll(definitions []Definition, checkRange func(netip.Prefix) e
 			failed[d.Name] = fmt.Errorf("this host already has %d named networks; remove one with 'meshkv net rm'", MaxNamed)
 		}
 	}
+	h.restrict(definitions)
 	return failed
+}
+
+// restrict marks the bound networks that are defined as internal. Only unbind removes the mark,
+// because version 0.5 can overwrite the definition with an ordinary one.
+func (h *Host) restrict(definitions []Definition) {
+	for _, d := range definitions {
+		if _, bound := h.Named.find(d.Name); bound && d.Internal && !slices.Contains(h.Policy.Internal, d.Name) {
+			h.Policy.Internal = append(slices.Clip(h.Policy.Internal), d.Name)
+		}
+	}
+}
+
+func (h *Host) unbind(name string) {
+	h.Named.unbind(name)
+	h.Policy.Internal = slices.DeleteFunc(slices.Clone(h.Policy.Internal), func(n string) bool { return n == name })
 }
 
 // validNamed reports whether h.Named describes distinct slots of a block that h owns.
@@ -150,7 +166,33 @@ func (h Host) Block() netip.Prefix {
 	if !h.Named.Range.IsValid() {
 		return netip.Prefix{}
 	}
-	return prefixAt(firstOf(h.Named.Range)+uint64(h.index())<<(32-blockBits), blockBits)
+	return h.blockIn(h.Named.Range)
+}
+
+// blockIn returns the block that h has if the named networks use the range r.
+func (h Host) blockIn(r netip.Prefix) netip.Prefix {
+	return prefixAt(firstOf(r)+uint64(h.index())<<(32-blockBits), blockBits)
+}
+
+// Unallocated returns the parts of the second range in which h knows of no host's block. The host's
+// own traffic may use them. Like NamedSegments, it needs a record that knows its peers.
+func (h Host) Unallocated() []netip.Prefix {
+	if !h.Named.Range.IsValid() {
+		return nil
+	}
+	blocks := []netip.Prefix{h.Block()}
+	for _, peer := range peersOf(h, h.admitted) {
+		blocks = append(blocks, peer.Block())
+	}
+	return Subtract(h.Named.Range, blocks)
+}
+
+// Blocks returns the rest of the second range: the blocks of all hosts, with adjacent ones merged.
+func (h Host) Blocks() []netip.Prefix {
+	if !h.Named.Range.IsValid() {
+		return nil
+	}
+	return Subtract(h.Named.Range, h.Unallocated())
 }
 
 func (h Host) subnetOf(b Binding) netip.Prefix {
@@ -161,18 +203,6 @@ func (h Host) subnetOf(b Binding) netip.Prefix {
 // ranges are equal or disjoint, and hosts that disagree on the range still share no address.
 func (n Network) namedRangeBits() int {
 	return max(minNamedRangeBits, blockBits-(n.SubnetBits-n.Range.Bits()))
-}
-
-// defaultNamedRanges start where neither the common engines nor Kubernetes have their defaults.
-var defaultNamedRanges = []netip.Addr{netip.MustParseAddr("10.48.0.0"), netip.MustParseAddr("10.64.0.0"), netip.MustParseAddr("100.64.0.0")}
-
-func (n Network) defaultNamedRange() (r netip.Prefix) {
-	for _, first := range defaultNamedRanges {
-		if r = netip.PrefixFrom(first, n.namedRangeBits()).Masked(); !r.Overlaps(n.Range) {
-			break
-		}
-	}
-	return r
 }
 
 // privateRanges are those of RFC 1918 and RFC 6598.
@@ -215,8 +245,9 @@ type Segment struct {
 
 	// The remaining fields apply only to named networks.
 
-	Slot  int
-	Peers []netip.Prefix // the network's subnets on the other hosts, sorted
+	Internal bool // see Policy
+	Slot     int
+	Peers    []netip.Prefix // the network's subnets on the other hosts, sorted
 }
 
 // Shared reports whether s belongs to the shared network.
@@ -247,6 +278,7 @@ func (h Host) NamedSegments() (segments []Segment) {
 	for _, b := range h.Named.Networks {
 		hash := sha256.Sum256([]byte(b.Name)) // a bridge that outlives its binding must not become that of another network
 		s := Segment{Name: b.Name, Bridge: fmt.Sprintf("%s%x", NamedBridgePrefix, hash[:4]), Subnet: h.subnetOf(b), Slot: b.Slot}
+		s.Internal = slices.Contains(h.Policy.Internal, b.Name)
 		for _, p := range peers {
 			if theirs, ok := p.Named.find(b.Name); ok && p.Named.Epoch >= b.Since {
 				s.Peers = append(s.Peers, p.subnetOf(theirs))

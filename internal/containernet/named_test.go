@@ -52,7 +52,7 @@ func TestOutdatedRecordsConnectNoOtherNetwork(t *testing.T) {
 			i, j, name := random.IntN(3), random.IntN(3), fmt.Sprint("net", random.IntN(2))
 			switch h := &hosts[i]; random.IntN(3) {
 			case 0:
-				h.bindAll([]Definition{{name, testNetwork.defaultNamedRange()}}, anyRange)
+				h.bindAll([]Definition{{Name: name, Range: testNetwork.defaultNamedRange()}}, anyRange)
 			case 1:
 				h.Named.unbind(name)
 			default:
@@ -68,13 +68,15 @@ func TestOutdatedRecordsConnectNoOtherNetwork(t *testing.T) {
 func (h *testHost) create(name string) error {
 	ctx, cancel := context.WithTimeout(h.t.Context(), time.Second)
 	defer cancel()
-	return CreateNetwork(ctx, h.options.Cluster, Definition{Name: name}, anyRange)
+	_, _, err := define(ctx, h.options.Cluster, Definition{Name: name}, CreateOptions{})
+	return err
 }
 
 func (h *testHost) removeNetwork(name string) error {
 	ctx, cancel := context.WithTimeout(h.t.Context(), time.Second)
 	defer cancel()
-	return RemoveNetwork(ctx, h.options.Cluster, h.options.Catalog, name)
+	_, err := undefine(ctx, h.options.Cluster, h.options.Catalog, name)
+	return err
 }
 
 // segments returns the named networks in the host's kernel.
@@ -207,7 +209,7 @@ func TestRemoveNetwork(t *testing.T) {
 		if got := b.segments(); len(got) != 1 || got[0].Subnet != subnet {
 			t.Fatalf("the host with a container has %+v, want %v", got, subnet)
 		}
-		if s, _ := LoadState(b.options.Dir); s.Format != stateFormat {
+		if s, _ := LoadState(b.options.Dir); s.Format != namedFormat {
 			t.Errorf("the state has format %d, which version 0.4 would accept", s.Format)
 		}
 		b.runtime.set()
@@ -247,7 +249,8 @@ func TestLimitsOfNamedNetworks(t *testing.T) {
 		h.join()
 		awaitAgreement(t, h)
 		create := func(name, r string) error {
-			return CreateNetwork(t.Context(), h.Node, Definition{name, netip.MustParsePrefix(r)}, anyRange)
+			_, err := h.createAndWait(Definition{Name: name, Range: netip.MustParsePrefix(r)}, CreateOptions{})
+			return err
 		}
 		for _, err := range []error{h.create("Shop"), h.create("host"), h.create("a.b"), create("a", "10.40.0.0/13"), create("a", "10.64.0.0/16"), create("a", "8.0.0.0/13")} {
 			if !errors.Is(err, client.ErrBadRequest) {
@@ -317,7 +320,7 @@ func TestMemberCannotWeakenHosts(t *testing.T) {
 // testResolver returns the names of a host with the networks shop and blog, and some of their addresses.
 func testResolver() (c *catalogCopy, shared, shop, blog func(n int) netip.Addr) {
 	h := Host{Network: testNetwork, Subnet: netip.MustParsePrefix("10.42.0.0/24")}
-	h.bindAll([]Definition{{"shop", testNetwork.defaultNamedRange()}, {"blog", testNetwork.defaultNamedRange()}}, anyRange)
+	h.bindAll([]Definition{{Name: "shop", Range: testNetwork.defaultNamedRange()}, {Name: "blog", Range: testNetwork.defaultNamedRange()}}, anyRange)
 	in := func(s Segment) func(int) netip.Addr {
 		return func(n int) netip.Addr { return prefixAt(firstOf(s.Subnet)+uint64(n), 32).Addr() }
 	}
@@ -332,7 +335,7 @@ func (c *catalogCopy) register(containers ...Container) {
 	for _, container := range containers {
 		instances = append(instances, client.ServiceInstance{Service: container.service()})
 	}
-	c.reindex(instances)
+	c.replace(client.ServiceResult{Instances: instances})
 }
 
 // resolve follows the steps of the DNS server.
@@ -369,7 +372,7 @@ func TestNamesOfNamedNetworks(t *testing.T) {
 		want string // empty for the catalog or the forwarders
 	}{
 		{"db", shop(2), "shop-db"}, {"db", blog(2), "blog-db"}, {"db", shared(2), ""}, {"db", shared(3), "blog-db"},
-		{"blog-db", shop(2), "NXDOMAIN"}, {"db.blog.meshkv", shop(2), "NXDOMAIN"}, {"blog-db", shared(2), ""},
+		{"blog-db", shop(2), ""}, {"db.blog.meshkv", shop(2), "NXDOMAIN"}, {"blog-db", shared(2), ""},
 		{"db.blog.meshkv", shop(3), "blog-db"}, {"db.shop.meshkv", blog(4), "shop-db"}, {"proxy", shop(3), "proxy"},
 		{"db.shop.meshkv", c.gateway, "shop-db"}, {"shop-db", c.gateway, ""},
 		{"typo.meshkv", shared(2), "NXDOMAIN"}, {"example.com", shop(2), ""},
@@ -450,7 +453,7 @@ func TestClashIsNotedAtTheAsker(t *testing.T) {
 
 func TestRelayWithoutNamedNetworks(t *testing.T) {
 	self := Host{Network: testNetwork, Subnet: netip.MustParsePrefix("10.42.0.0/24")}
-	self.bindAll([]Definition{{"shop", testNetwork.defaultNamedRange()}}, anyRange)
+	self.bindAll([]Definition{{Name: "shop", Range: testNetwork.defaultNamedRange()}}, anyRange)
 	for want, relay := range []Host{self, {}} {
 		relay.Name = "relay"
 		r := Report{Hosts: []HostStatus{{Host: self, Path: &Path{Kind: PathRelay, Relay: relay.Name}}, {Host: relay, Path: &Path{Kind: PathPublic}}}}

@@ -26,7 +26,8 @@ const (
 	// they would join the instances of an unrelated service with the same name.
 	aliasesKey     = "aliases" // separated by spaces
 	projectKey     = "project"
-	networkMetaKey = "network" // absent on the shared network
+	networkMetaKey = "network"  // absent on the shared network
+	startingKey    = "starting" // present if Container.Starting is true
 	// namedAliasesKey replaces aliasesKey on a named network, whose names version 0.4 would
 	// otherwise resolve on the shared network.
 	namedAliasesKey = "network-aliases"
@@ -60,12 +61,31 @@ func (c Container) service() client.Service {
 	}
 	s.Meta = map[string]string{key: strings.TrimSpace(strings.Join(aliases, " ")), projectKey: c.Project, networkMetaKey: c.Network}
 	maps.DeleteFunc(s.Meta, func(_, value string) bool { return value == "" })
+	if c.Starting {
+		s.Meta[startingKey] = "true"
+	}
 	if c.Unhealthy { // nothing updates this check, so it stays critical
 		s.Checks = []client.HealthCheck{{
 			ID: unhealthyPrefix + s.Name, Name: "container health", Notes: "the container is paused, or its health check fails", Status: client.CheckCritical, TTL: time.Hour,
 		}}
 	}
 	return s
+}
+
+func isStarting(i client.ServiceInstance) bool {
+	return i.Service.Meta[startingKey] != "" && strings.HasPrefix(i.Service.ID, containerIDPrefix)
+}
+
+func isHealthy(i client.ServiceInstance) bool {
+	return i.Status != client.CheckCritical && !isStarting(i)
+}
+
+// withoutStarting omits the starting containers, provided that an instance is healthy.
+func withoutStarting(instances []client.ServiceInstance) []client.ServiceInstance {
+	if !slices.ContainsFunc(instances, isStarting) || !slices.ContainsFunc(instances, isHealthy) {
+		return instances
+	}
+	return slices.DeleteFunc(slices.Clone(instances), isStarting)
 }
 
 // publishNames makes the containers that are registered at the local agent equal to the

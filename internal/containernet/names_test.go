@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -159,4 +160,45 @@ func TestNamesStayWithTheirProject(t *testing.T) {
 		time.Sleep(time.Second)
 		expect("after the reservation has expired", "[blog-db blog-db copy-db copy-db]", others...)
 	})
+}
+
+func TestStartingReplicas(t *testing.T) {
+	_, _, shop, _ := testResolver()
+	for want, status := range map[string]client.CheckStatus{"old": client.CheckPassing, "old new": client.CheckCritical} { // the server omits critical ones
+		c, _, _, _ := testResolver()
+		old := Container{Name: "old", Network: "shop", Addr: shop(2), Aliases: []string{"api"}}
+		fresh := Container{Name: "new", Network: "shop", Addr: shop(3), Aliases: old.Aliases, Starting: true}
+		c.replace(client.ServiceResult{Instances: []client.ServiceInstance{{Service: old.service(), Status: status}, {Service: fresh.service()}}})
+		if got := c.resolve(t.Context(), "api.shop.meshkv", shop(9)); got != want {
+			t.Errorf("beside a %s replica, got %q, want %q", status, got, want)
+		}
+		fresh.Starting, fresh.Unhealthy = false, true
+		notes := shadowNotes([]Container{fresh}, *c.aliases.Load())
+		if strings.Contains(fmt.Sprint(notes), "use api.shop.meshkv") != (status == client.CheckPassing) {
+			t.Errorf("beside a %s replica, an unhealthy one has the notes %q", status, notes)
+		}
+	}
+}
+
+func TestOwnNamesAreNotForwarded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _, shop, blog := testResolver()
+		expect := func(want string, running ...Container) {
+			t.Helper()
+			c.register(running...)
+			got := []string{c.resolve(t.Context(), "db", shop(9)), c.resolve(t.Context(), "db.shop", shop(9)), c.resolve(t.Context(), "db", blog(9)), c.resolve(t.Context(), "nas", shop(9))}
+			if strings.Join(got, ",") != want {
+				t.Errorf("got %q, want %s", got, want)
+			}
+		}
+		expect("db,db,,", Container{Name: "db", Network: "shop", Addr: shop(2)})
+		expect("NXDOMAIN,,,")
+		time.Sleep(ownNameRetention)
+		expect(",,,")
+	})
+	for name, want := range map[string]bool{"db.shop": true, "nas.lan": true, "db.backend": false} {
+		if mayBePublic(name) != want {
+			t.Errorf("mayBePublic(%s) = %v", name, !want)
+		}
+	}
 }

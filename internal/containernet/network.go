@@ -26,6 +26,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/services/subnets"
@@ -118,4 +119,17 @@ func prefixAt(first uint64, bits int) netip.Prefix {
 func firstOf(p netip.Prefix) uint64 {
 	b := p.Addr().As4()
 	return uint64(binary.BigEndian.Uint32(b[:]))
+}
+
+// Subtract returns the fewest prefixes that cover the addresses of p outside the holes.
+func Subtract(p netip.Prefix, holes []netip.Prefix) []netip.Prefix {
+	holes = slices.DeleteFunc(slices.Clone(holes), func(hole netip.Prefix) bool { return !hole.Overlaps(p) })
+	if len(holes) == 0 {
+		return []netip.Prefix{p}
+	} else if slices.ContainsFunc(holes, func(hole netip.Prefix) bool { return hole.Bits() <= p.Bits() }) {
+		return nil
+	}
+	upper := p.Addr().As4()
+	upper[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+	return append(Subtract(netip.PrefixFrom(p.Addr(), p.Bits()+1), holes), Subtract(netip.PrefixFrom(netip.AddrFrom4(upper), p.Bits()+1), holes)...)
 }

@@ -47,11 +47,14 @@ func (d *daemon) runWhileAdmitted(ctx context.Context) error {
 	}
 }
 
-// watchRefusal returns errRefused once the cluster has refused the agent, or nil when ctx is done.
+// watchRefusal returns errRefused once the cluster has refused the agent, errLeaving once Leave has
+// started, or nil when ctx is done.
 func (d *daemon) watchRefusal(ctx context.Context) error {
 	for name := d.self().Name; d.Refusal(name) == ""; {
 		if wait.Sleep(ctx, refusalInterval) != nil {
 			return nil
+		} else if leaving(d.Dir) {
+			return errLeaving
 		}
 	}
 	return errRefused

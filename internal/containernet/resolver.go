@@ -1,9 +1,11 @@
 package containernet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
@@ -46,6 +48,12 @@ type Resolver struct {
 	// ContainersFirst lets a container's dotted host name or alias hide the same name of the
 	// forwarders.
 	ContainersFirst bool
+	// OnEngineBridge reports whether an address is that of a container on one of the engine's own
+	// networks. The resolver only forwards the queries of such a container.
+	OnEngineBridge func(h Host, addr netip.Addr) bool
+	// Dir is the state directory. CacheDir must not survive a reboot, after which the addresses may be long outdated.
+	Dir, CacheDir string
+	Logger        *slog.Logger
 }
 
 // forwardsFirst reports whether the forwarders take precedence for a container's host name or
@@ -57,14 +65,16 @@ func (r Resolver) forwardsFirst(name string) bool {
 // Serve has the signature of Options.ServeDNS. It answers from its own copy of the
 // catalog, so names resolve while the agent restarts.
 func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening func()) error {
-	catalog := catalogCopy{askers: askers, gateway: h.Gateway()}
-	catalog.aliases.Store(&aliasIndex{})
+	catalog := catalogCopy{
+		askers: askers, gateway: h.Gateway(), containersFirst: r.ContainersFirst, replaced: make(chan struct{}, 1),
+		domain: "." + strings.ToLower(strings.Trim(cmp.Or(r.Domain, dns.DefaultDomain), ".")),
+	}
 	server, err := dns.NewServer(dns.Options{
 		Catalog: &catalog, Node: h.Name, Domain: r.Domain, Datacenter: r.Datacenter, ShortNames: true,
 		Clients: func(from netip.Addr) bool {
-			return h.Network.Range.Contains(from) || askers.self().Block().Contains(from)
+			return !askers.outside(from) || r.OnEngineBridge(askers.self(), from)
 		},
-		Prepare: catalog.prepare, Exclusive: catalog.exclusive,
+		Prepare: catalog.prepare, Exclusive: catalog.exclusive, ForwardOnly: catalog.forwardOnly,
 		Aliases: func(name string, from netip.Addr) []client.ServiceInstance {
 			if name == probeName {
 				return []client.ServiceInstance{{Service: client.Service{Name: name, Address: h.Gateway().String()}}}
@@ -93,10 +103,12 @@ func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening f
 	if err != nil {
 		return errors.Join(err, udp.Close(), tcp.Close())
 	}
+	r.restore(ctx, h, &catalog)
 	listening()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { catalog.follow(ctx, r.Catalog) })
+	wg.Go(func() { r.save(ctx, h, &catalog) })
 	wg.Go(func() { server.Serve(ctx, namedUDP, namedTCP) })
 	server.Serve(ctx, udp, tcp)
 	return nil
@@ -104,8 +116,13 @@ func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening f
 
 // A catalogCopy is a dns.Catalog that holds the latest result from the agent.
 type catalogCopy struct {
-	askers  *Askers
-	gateway netip.Addr // the source of the host's own queries
+	askers          *Askers
+	gateway         netip.Addr    // the source of the host's own queries
+	domain          string        // of the services, with a leading dot
+	containersFirst bool          // as in Resolver
+	replaced        chan struct{} // wakes Resolver.save
+
+	cache   atomic.Pointer[catalogCache]
 	latest  atomic.Pointer[services.Snapshot]
 	aliases atomic.Pointer[aliasIndex]
 }
@@ -124,22 +141,33 @@ func (c *catalogCopy) follow(ctx context.Context, catalog client.ServiceCatalog)
 			c.reindex(instances) // reservations expire
 		} else {
 			index, instances = result.Index, result.Instances
-			c.reindex(instances)
-			c.latest.Store(services.NewSnapshot(result))
+			c.replace(result)
 		}
 		_ = wait.Sleep(ctx, catalogDelay) // the loop checks ctx
 	}
+}
+
+// replace must not be called concurrently.
+func (c *catalogCopy) replace(all client.ServiceResult) {
+	c.reindex(all.Instances)
+	c.latest.Store(services.NewSnapshot(all))
+	c.cache.Store(&catalogCache{catalogCacheFormat, all.Instances, all.Nodes})
+	wait.Notify(c.replaced)
 }
 
 // reindex replaces the alias index. It must not be called concurrently.
 func (c *catalogCopy) reindex(instances []client.ServiceInstance) {
 	x := newAliasIndex(instances)
 	x.reserve(c.aliases.Load(), time.Now())
+	x.own = c.aliases.Load().own.update(&x, time.Now())
 	c.aliases.Store(&x)
 }
 
 // identify returns who has the address, according to the runtime or else the catalog.
 func (c *catalogCopy) identify(from netip.Addr) (_ asker, known bool) {
+	if from = c.askers.canonical(from); c.askers.outside(from) {
+		return asker{}, true
+	}
 	if a, ok := c.askers.identify(from); ok {
 		return a, true
 	}
@@ -153,7 +181,24 @@ func (c *catalogCopy) identify(from netip.Addr) (_ asker, known bool) {
 // prepare delays a query whose answer depends on who asks, until the runtime has said that. If it
 // does not, the query fails rather than mix the containers of several projects.
 func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context) bool {
-	if network, _ := c.askers.networkOf(from); !c.aliases.Load().dependsOnAsker(name, network) || c.askers.current(from) {
+	if !c.askers.outside(from) {
+		return c.awaitAsker(name, from)
+	}
+	if x := c.aliases.Load(); len(x.scopes[name]) == 0 && !x.services[name] && qualifierOf(name) == "" && !strings.HasSuffix(name, c.domain) {
+		return nil
+	}
+	// The container may have just started, and also be on one of meshkv's networks. It needs its routes
+	// before the answer, or it would connect from the wrong address, and wait for that to time out.
+	return func(ctx context.Context) bool {
+		_ = c.askers.route(ctx) // it reports its error
+		await := c.awaitAsker(name, c.askers.canonical(from))
+		return await == nil || await(ctx)
+	}
+}
+
+func (c *catalogCopy) awaitAsker(name string, from netip.Addr) func(context.Context) bool {
+	network, _ := c.askers.networkOf(from)
+	if !c.aliases.Load().dependsOnAsker(name, network) && !c.internal(network) || c.askers.current(from) {
 		return nil
 	}
 	return func(ctx context.Context) bool {
@@ -165,25 +210,52 @@ func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context
 
 func (c *catalogCopy) aliased(name string, from netip.Addr) []client.ServiceInstance {
 	if from == c.gateway {
-		return c.aliases.Load().lookupOnHost(name)
+		return c.usable(c.aliases.Load().lookupOnHost(name))
 	}
 	a, _ := c.identify(from)
-	return c.aliases.Load().lookup(name, a)
+	return c.usable(c.aliases.Load().lookup(name, a))
 }
 
-// exclusive reports whether a name can only mean containers: a qualified name, or a short one
-// that is reserved or asked outside the shared network.
+// usable omits the instances to which a name should not lead.
+func (c *catalogCopy) usable(instances []client.ServiceInstance) []client.ServiceInstance {
+	return withoutStarting(c.askers.quarantine.withoutOutdated(instances))
+}
+
+func (c *catalogCopy) internal(network string) bool {
+	return slices.Contains(c.askers.self().Policy.Internal, network)
+}
+
+// exclusive reports whether a name can only mean containers, and so is not forwarded.
 func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
-	if name == "" || strings.Contains(name, ".") {
-		return strings.HasSuffix(name, "."+NetworkName)
-	}
 	a, _ := c.identify(from)
-	return !slices.Contains(a.networks, "") || c.aliases.Load().reserved(name, a)
+	x, shared := c.aliases.Load(), slices.Contains(a.networks, "")
+	switch {
+	case strings.HasSuffix(name, "."+NetworkName):
+		return true
+	case len(a.networks) == 0:
+		return false
+	case !slices.ContainsFunc(a.networks, func(n string) bool { return !c.internal(n) }) && !c.askers.hasOthers(from):
+		return true // a query would be a way out
+	case name == "" || strings.Contains(name, "."):
+		return x.own.has(name, a.networks) && (c.containersFirst || !mayBePublic(name))
+	case c.latest.Load() == nil || x.reserved(name, a):
+		return true
+	}
+	own := x.own.has(name, a.networks) || a.networks[0] != "" && slices.Contains(a.dependsOn, name)
+	return own && !(shared && x.services[name])
+}
+
+// forwardOnly reports whether the service catalog is hidden from a query: its short names outside the
+// shared network, and all of it outside meshkv's networks.
+func (c *catalogCopy) forwardOnly(name string, from netip.Addr) bool {
+	a, _ := c.identify(from)
+	return len(a.networks) == 0 || !slices.Contains(a.networks, "") && !strings.Contains(name, ".") && "."+name != c.domain
 }
 
 func (c *catalogCopy) Instances(service string) ([]client.ServiceInstance, error) {
 	if s := c.latest.Load(); s != nil {
-		return s.Instances(service)
+		instances, err := s.Instances(service)
+		return c.usable(instances), err
 	}
 	return nil, client.ErrJoining
 }

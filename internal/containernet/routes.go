@@ -21,11 +21,11 @@ const switchGrace = 15 * time.Second
 // deviceLogInterval is the shortest time between two log records of the WireGuard device's own errors.
 const deviceLogInterval = time.Minute
 
-// maintainKernel programs the VXLAN routes when hosts change, and periodically repairs the
-// kernel. It is the only user of d.Kernel while the daemon runs, except for Underlay and CheckRange.
+// maintainKernel programs the VXLAN routes when hosts change, and repairs the
+// tunnel. It is the only user of d.Kernel while the daemon runs, except for Underlay and Uses.
 func (d *daemon) maintainKernel(ctx context.Context) error {
-	tick := time.NewTicker(repairInterval)
-	defer tick.Stop()
+	var retry <-chan time.Time
+	var configureErr error
 	var switched time.Time
 	for repair, last := true, d.self(); ; {
 		self := d.self()
@@ -40,6 +40,7 @@ func (d *daemon) maintainKernel(ctx context.Context) error {
 				d.Logger.Info("configured the kernel", "changes", strings.Join(changes, ", "))
 			}
 			d.report(ctx, "kernel", err)
+			configureErr = err
 			if d.useWireGuard.Store(self.WireGuard != nil); len(changes) > 0 {
 				wait.Notify(d.peers)
 			}
@@ -49,16 +50,18 @@ func (d *daemon) maintainKernel(ctx context.Context) error {
 			err = d.programVXLAN(ctx, self, v, switching)
 		}
 		d.report(ctx, "routes", err)
+		if retry == nil && (err != nil || configureErr != nil || switching) {
+			retry = time.After(repairInterval)
+		}
 		repair = true
 		select {
 		case <-d.routes:
 			repair = false
 		case reply := <-d.create:
 			reply <- d.createNetwork(ctx)
-		case <-tick.C:
-			if leaving(d.Dir) {
-				return errLeaving
-			}
+		case <-d.repairTunnel:
+		case <-retry:
+			retry = nil
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 
@@ -18,7 +19,8 @@ const (
 	stateFile = "state.json"
 	// A host writes the oldest format that is safe. Version 0.3 would send the traffic of a host
 	// with WireGuard in clear text, and version 0.4 would not isolate named networks, or use IPv6.
-	vxlanFormat, wireGuardFormat, stateFormat = 1, 2, 3
+	// Version 0.5 would open internal networks.
+	vxlanFormat, wireGuardFormat, namedFormat, stateFormat = 1, 2, 3, 4
 	// keyFile holds the host's private WireGuard key.
 	keyFile = "wireguard.key"
 	// leavingFile exists from the start to the end of Leave. It makes the daemon exit.
@@ -35,6 +37,15 @@ type State struct {
 	Host    Host        `json:"host"`
 	Runtime RuntimeSpec `json:"runtime"`
 	Evicted string      `json:"evicted,omitempty"` // how the host lost its subnet, if it did
+	Policy  Policy      `json:"policy,omitzero"`   // the stored copy of Host.Policy
+}
+
+// A Policy says which packets of a host's containers may leave outside the tunnel. Its slices are never modified.
+type Policy struct {
+	// Internal lists the named networks whose containers may not connect to the outside.
+	Internal []string `json:"internal,omitempty"`
+	// AllowedRoutes are the parts of the ranges that containers may reach by the routes of other programs.
+	AllowedRoutes []netip.Prefix `json:"allowed_routes,omitempty"`
 }
 
 // LoadState reads the state in dir, or returns ErrNotJoined.
@@ -54,6 +65,7 @@ func LoadState(dir string) (State, error) {
 	case err != nil || !s.Host.valid():
 		return State{}, fmt.Errorf("%s is damaged; delete it, and 'meshkv net run' recovers the subnet from the servers", path)
 	}
+	s.Host.Policy = s.Policy
 	return s, nil
 }
 
@@ -70,9 +82,12 @@ func StoredHost(dir string) (Host, error) {
 
 // save replaces the state in dir atomically.
 func (s State) save(dir string) error {
-	switch s.Host.Problems, s.Host.Reach = nil, (Reach{}); {
-	case s.Host.Underlay.Is6() || len(s.Host.Named.Networks) > 0:
+	s.Host.Problems, s.Host.Reach, s.Policy = nil, Reach{}, s.Host.Policy
+	switch {
+	case len(s.Policy.Internal) > 0:
 		s.Format = stateFormat
+	case s.Host.Underlay.Is6() || len(s.Host.Named.Networks) > 0:
+		s.Format = namedFormat
 	case s.Host.WireGuard != nil:
 		s.Format = wireGuardFormat
 	default:
@@ -133,3 +148,29 @@ func (e *evictedError) Error() string {
 }
 
 func (e *evictedError) Unwrap() error { return ErrEvicted }
+
+// readJSON decodes a file whose field "format" must be the given number. It leaves v alone if there is no such file.
+func readJSON(path string, format int, v any) error {
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	var header struct{ Format int }
+	if json.Unmarshal(text, &header) != nil || header.Format != format {
+		return fmt.Errorf("%s is damaged, or a newer version of meshkv wrote it", path)
+	}
+	return json.Unmarshal(text, v)
+}
+
+func writeJSON(path string, v any) error {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return durable.ReplaceFile(path, text)
+}

@@ -29,7 +29,7 @@ func (f fakeFirewall) Attachments(h Host) ([]Attachment, bool, error) {
 }
 
 func (f fakeFirewall) Connect(from Attachment, to netip.Addr) (bool, error) {
-	return from == Attachment{} || !f.dropped.Contains(to), nil
+	return !from.Addr.IsValid() || !f.dropped.Contains(to), nil
 }
 
 func (fakeFirewall) Query(context.Context, Attachment, netip.Addr, string) (netip.Addr, bool, error) {

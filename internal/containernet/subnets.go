@@ -133,7 +133,9 @@ func readPool(ctx context.Context, c client.Cluster) (*pool, error) {
 // The owners of those allocations may not have reached this host yet, and they hold exactly
 // the lowest free subnets. A restored pool is therefore searched downward from its upper half.
 // The start depends on the name, so that a second restore does not repeat the order.
-func (p *pool) choose(name string, hosts []Host, restored bool) (netip.Prefix, error) {
+//
+// A subnet to avoid is chosen only if there is no other.
+func (p *pool) choose(name string, hosts []Host, restored bool, avoid func(Network, netip.Prefix) bool) (netip.Prefix, error) {
 	taken := map[uint64]bool{}
 	var own []uint64
 	for _, h := range hosts {
@@ -155,14 +157,22 @@ func (p *pool) choose(name string, hosts []Host, restored bool) (netip.Prefix, e
 			return p.network.subnetAt(first), nil
 		}
 	}
+	var avoided netip.Prefix
 	count := uint64(p.network.Capacity())
 	for i := range count {
 		if restored {
 			i = (2*count - 1 - uint64(crc32.ChecksumIEEE([]byte(name)))%(count/2) - i) % count
 		}
-		if first := firstOf(p.network.Range) + i*p.network.subnetSize(); !taken[first] {
-			return p.network.subnetAt(first), nil
+		subnet := p.network.subnetAt(firstOf(p.network.Range) + i*p.network.subnetSize())
+		if taken[firstOf(subnet)] {
+			continue
+		} else if !avoid(p.network, subnet) {
+			return subnet, nil
 		}
+		avoided = cmp.Or(avoided, subnet)
+	}
+	if avoided.IsValid() {
+		return avoided, nil
 	}
 	return netip.Prefix{}, fmt.Errorf("%w: all %d subnets of %v are in use; 'meshkv force-leave' frees those of hosts that are gone. "+
 		"For more hosts, run 'meshkv net leave' on every host, and then 'meshkv net init' with a larger range or more --subnet-bits",

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -101,9 +100,6 @@ func requireWireGuard(hosts []Host) error {
 	if len(names) == 0 {
 		return nil
 	}
-	if more := len(names) - maxNamedHosts; more > 0 {
-		names = append(names[:maxNamedHosts], fmt.Sprintf("and %d more", more))
-	}
 	return fmt.Errorf("%w: these hosts cannot use WireGuard: %s; upgrade them to version 0.4, and restart both the agent and 'meshkv net run', "+
-		"which must use the agent's Unix socket. Remove hosts that are gone with 'meshkv force-leave'", client.ErrConflict, strings.Join(names, ", "))
+		"which must use the agent's Unix socket. Remove hosts that are gone with 'meshkv force-leave'", client.ErrConflict, joinSome(names, ", "))
 }

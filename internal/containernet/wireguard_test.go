@@ -225,7 +225,8 @@ func TestSwitchTunnel(t *testing.T) {
 		nodetest.Settle(time.Second)
 		old.kill()                                                // it is slow to follow, so the others keep their VXLAN routes to it for a while
 		a.kernel.with(func() { a.kernel.delay = repairInterval }) // so that the switch starts during a repair
-		nodetest.Settle(repairInterval)
+		wait.Notify(a.runtime.kernelEvents)
+		nodetest.Settle(2 * eventDelay)
 		must(t, switchTo(WireGuard))
 		nodetest.Settle(time.Second)
 		a.kernel.with(func() { a.kernel.delay = 0 })

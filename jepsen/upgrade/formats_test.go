@@ -67,6 +67,8 @@ var formats = []format{
 	{name: "service-definition", number: "internal/services.newestStoreFormat", files: `services/\w+\.(json|added)`,
 		json: []string{"internal/services.storedDefinition"}},
 	{name: "net-state", number: "internal/containernet.stateFormat", json: []string{"internal/containernet.State"}},
+	{name: "net-names", number: "internal/containernet.ownNamesFormat", json: []string{"internal/containernet.storedOwnNames"}},
+	{name: "net-published", number: "internal/containernet.publishedFormat", json: []string{"internal/containernet.publishedNames"}},
 	{name: "net-peers", number: "internal/containernet.rosterFormat", json: []string{"internal/containernet.roster"}},
 	{name: "files-push", number: "internal/cli/files/plan.LinkFormat",
 		json: []string{"internal/cli/files/plan.Push", "internal/cli/files/plan.Index", "internal/cli/files/plan.Report", "internal/cli/files/plan.ChunkBytes*"}},
@@ -117,7 +119,8 @@ var formats = []format{
 	{name: "service-record", number: replicated, json: []string{"internal/services.record"}},
 	{name: "consul-session", number: replicated, json: []string{"internal/endpoint/consul.sessionInfo"}},
 	{name: "consul-prefix", number: replicated, json: []string{"internal/format/consulmount.Mount", "internal/format/consulmount.Fence"}},
-	{name: "net-records", number: replicated, json: []string{"internal/containernet.Host", "internal/containernet.Tunnel", "internal/containernet.Definition"}},
+	{name: "net-records", number: replicated, json: []string{"internal/containernet.Host", "internal/containernet.Tunnel", "internal/containernet.definitionRecord",
+		"internal/containernet.question", "internal/containernet.answer"}},
 }
 
 func (f format) listPath(number int) string {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -20,17 +19,21 @@ import (
 
 func (a *app) netCreateCommand() *cobra.Command {
 	var addresses string
+	var d containernet.Definition
+	var o containernet.CreateOptions
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create an isolated network for one application, on every host",
 		Long: "Create a network with its own addresses and names. It appears under NAME in the container runtime of every host, and\n" +
 			"its containers reach no container of another network. The command needs no quorum, and can be repeated. It waits a\n" +
 			"few seconds for the hosts; one that is unreachable creates the network when it returns.\n" +
-			"Exit code 4: a host cannot create the network, for example because its runtime has another with that name.",
-		Example: "  meshkv net create shop",
+			"The first network selects a range that avoids the hosts' routes, name servers and open connections.\n" +
+			"Exit code 4: the addresses are in use, or a host cannot create the network, for example because its runtime or\n" +
+			"Docker Swarm has another with that name. A new network is then not kept, unless you pass --partial.",
+		Example: "  meshkv net create shop\n  meshkv net create backend --internal",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			d := containernet.Definition{Name: args[0]}
+			d.Name = args[0]
 			if d.Range, err = netip.ParsePrefix(addresses); err != nil && addresses != "" {
 				return usererr.Usagef("--range: %q is not an address range; use the form 10.48.0.0/13", display.Printable(addresses))
 			}
@@ -38,21 +41,23 @@ func (a *app) netCreateCommand() *cobra.Command {
 				return err
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
-				err := containernet.CreateNetwork(ctx, c, d, func(r netip.Prefix) error {
-					if k, err := kernel.Open(); err == nil && a.useLocalNode { // otherwise this machine need not be one of the hosts
-						defer k.Close()
-						return k.CheckRange(r)
+				if k, err := kernel.Open(); err == nil {
+					defer k.Close()
+					if a.useLocalNode { // otherwise this machine need not be one of the hosts
+						o.Uses, _ = k.Uses() // the daemon reports an error
 					}
-					return nil
-				})
+				}
+				n, err := containernet.CreateNetwork(ctx, c, netCatalog(c), d, o)
 				if err != nil {
 					return fmt.Errorf("net create: %w", err)
 				}
-				return a.reportNetwork(ctx, c, d.Name)
+				return a.reportNetwork(n)
 			})
 		},
 	}
-	cmd.Flags().StringVar(&addresses, "range", "", "addresses of all named networks; only the first can choose them (default: 10.48.0.0/13, for a /16 with /24 subnets)")
+	cmd.Flags().StringVar(&addresses, "range", "", "addresses of all named networks; only the first can choose them (default: a free range; 10.48.0.0/13 if possible, for a /16 with /24 subnets)")
+	cmd.Flags().BoolVar(&d.Internal, "internal", false, "keep the network's containers from connecting to the LAN and the internet")
+	cmd.Flags().BoolVar(&o.Partial, "partial", false, "keep the network even if some hosts cannot create it; they retry until they can")
 	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
 }
 
@@ -63,7 +68,8 @@ func (a *app) netRemoveCommand() *cobra.Command {
 		Short: "Remove a named network that has no containers",
 		Long: "Remove a named network from every host. The command needs no quorum, and names the hosts that have not removed the\n" +
 			"network yet. Each of them keeps its subnet until it has learned of the removal and its containers there are gone.\n" +
-			"Exit code 3: there is no such network; 4: it has containers.",
+			"The command also names the stopped containers of the network, which cannot start without it.\n" +
+			"Exit code 3: there is no such network; 4: it has running containers.",
 		Example: "  meshkv net rm shop",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -71,10 +77,11 @@ func (a *app) netRemoveCommand() *cobra.Command {
 				return err
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
-				if err := containernet.RemoveNetwork(ctx, c, netCatalog(c), args[0]); err != nil {
+				n, err := containernet.RemoveNetwork(ctx, c, netCatalog(c), args[0])
+				if err != nil {
 					return fmt.Errorf("net rm: %w", err)
 				}
-				return a.reportNetwork(ctx, c, args[0])
+				return a.reportNetwork(n)
 			})
 		},
 	}
@@ -82,33 +89,31 @@ func (a *app) netRemoveCommand() *cobra.Command {
 	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
 }
 
-// reportNetwork waits for the hosts to create or remove a network, and describes those that have not.
-func (a *app) reportNetwork(ctx context.Context, c remote.Node, name string) error {
-	n, err := containernet.AwaitHosts(ctx, c, netCatalog(c), name)
-	if err != nil {
-		return fmt.Errorf("the change is made, but the state of the hosts is unknown: %w", err)
-	}
-	text := fmt.Sprintf("the network %s is ready on %d of %d hosts, with addresses from %v", name, readyHosts(n), len(n.Hosts), n.Range)
+// reportNetwork describes the hosts that have not created or removed a network.
+func (a *app) reportNetwork(n containernet.NetworkStatus) error {
+	name := n.Name
+	text := fmt.Sprintf("the network %s is ready on %d of %d hosts, with addresses from %v", name, n.ReadyHosts(), len(n.Hosts), n.Range)
 	if n.Removed {
 		text = "removed the network " + name
+	} else if n.Internal {
+		text += "; it is internal"
 	}
 	var failed []string
 	for _, h := range n.Hosts {
-		if n.Removed || !h.Ready {
+		if n.Removed || !h.Ready || h.Agent != client.MemberAlive {
 			text += "\n" + display.Printable(h.Name+": "+n.Describe(h))
 		}
-		if !n.Removed && h.Problem != "" {
+		if !n.Removed && h.Problem != "" && h.Agent == client.MemberAlive {
 			failed = append(failed, display.Printable(h.Name))
 		}
+	}
+	for _, note := range n.Notes {
+		text += "\nnote: " + display.Printable(note)
 	}
 	if err := a.printDone(n, name, text); err != nil || len(failed) == 0 {
 		return err
 	}
 	return fmt.Errorf("%w: the network cannot be created on %s, for the reason above; 'meshkv net run' retries until that is fixed, or until you run 'meshkv net rm %s'", client.ErrConflict, strings.Join(failed, ", "), name)
-}
-
-func readyHosts(n containernet.NetworkStatus) int {
-	return len(slices.DeleteFunc(slices.Clone(n.Hosts), func(h containernet.SegmentStatus) bool { return !h.Ready }))
 }
 
 func (a *app) netListCommand() *cobra.Command {
@@ -156,8 +161,10 @@ func (a *app) printNetworks(networks []containernet.NetworkStatus) error {
 			kind = "removed"
 		} else if n.Name == containernet.NetworkName {
 			kind = "shared"
+		} else if n.Internal {
+			kind = "internal"
 		}
-		table.Row(n.Name, kind, fmt.Sprintf("%d of %d", readyHosts(n), len(n.Hosts)), display.Int(len(n.Containers)))
+		table.Row(n.Name, kind, fmt.Sprintf("%d of %d", n.ReadyHosts(), len(n.Hosts)), display.Int(len(n.Containers)))
 	}
 	return table.Flush()
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"time"
@@ -39,6 +40,7 @@ type netRunFlags struct {
 	mtu                    int
 	runtime                containernet.RuntimeSpec
 	domain, datacenter     string
+	allowedRoutes          []string
 	forwarders             []string
 	containersFirst, relay bool
 	logLevel, logFormat    string
@@ -70,6 +72,7 @@ func (a *app) netRunCommand() *cobra.Command {
 	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: that of the underlay interface minus 50; with WireGuard minus 80, and at most 1420)")
 	f.StringVar(&o.vxlanFrom, "vxlan-from", "", "source addresses from which to accept VXLAN: hosts, or any if NAT rewrites them (default: that of the last run, or hosts for a new host)")
 	f.BoolVar(&o.requireWireGuard, "require-wireguard", false, "never send clear text: use WireGuard even if the network is set, or switched, to VXLAN")
+	f.StringSliceVar(&o.allowedRoutes, "allow-route", nil, "comma-separated parts of the network's ranges that containers may reach by other routes than the tunnel, in clear text")
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
 	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")
 	f.StringSliceVar(&o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
@@ -86,7 +89,14 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 	if err != nil {
 		return err
 	}
-	resolver := containernet.Resolver{Listen: k.ListenDNS, Domain: o.domain, Datacenter: o.datacenter, ContainersFirst: o.containersFirst}
+	resolver := containernet.Resolver{
+		Listen: k.ListenDNS, Domain: o.domain, Datacenter: o.datacenter, ContainersFirst: o.containersFirst,
+		OnEngineBridge: k.OnEngineBridge, Dir: o.dir, CacheDir: containernet.CNIDataDir, Logger: log,
+	}
+	allowedRoutes, err := parseAllowedRoutes(o.allowedRoutes)
+	if err != nil {
+		return err
+	}
 	if resolver.Forwarders, err = dns.ParseForwarders(o.forwarders); err != nil {
 		return usererr.Usagef("--dns-forward: %v", err)
 	}
@@ -118,12 +128,23 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 			return err
 		},
 		Agent: c, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, AnySource: anySource, ServeDNS: resolver.Serve,
-		RequireWireGuard: o.requireWireGuard, NoRelay: !o.relay, Refusal: a.agentRefusal(),
+		RequireWireGuard: o.requireWireGuard, NoRelay: !o.relay, Refusal: a.agentRefusal(), AllowedRoutes: allowedRoutes,
 		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
 			_, _ = daemon.SdNotify(false, daemon.SdNotifyReady) // systemd treats a lost message as a slow start
 		},
 	})
+}
+
+func parseAllowedRoutes(texts []string) (routes []netip.Prefix, err error) {
+	for _, text := range texts {
+		route, err := netip.ParsePrefix(strings.TrimSpace(text))
+		if err != nil || !route.Addr().Is4() {
+			return nil, usererr.Usagef("--allow-route: %q is not an IPv4 range; use the form 10.42.200.0/24", display.Printable(text))
+		}
+		routes = append(routes, route.Masked())
+	}
+	return routes, nil
 }
 
 // A lateNode is a connection to an agent that may not have started yet. Only Call and Close

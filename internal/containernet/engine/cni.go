@@ -155,3 +155,14 @@ func (c *cni) Watch(ctx context.Context, changed func()) error {
 		}
 	}
 }
+
+// Inventory is empty, because CNI keeps no record of a stopped container.
+func (c *cni) Inventory(context.Context) (containernet.Inventory, error) {
+	return containernet.Inventory{}, nil
+}
+
+func (c *cni) SwarmRole(context.Context) (containernet.SwarmRole, error) { return "", nil }
+
+func (c *cni) Reconnect(context.Context, containernet.StoppedContainer) error {
+	return errors.ErrUnsupported
+}

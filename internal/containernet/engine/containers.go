@@ -30,6 +30,7 @@ func networkOf(s containernet.Segment) string {
 
 type networkSettings struct {
 	Networks map[string]struct {
+		NetworkID string
 		IPAddress string
 		Aliases   []string // not in the list of containers
 	}
@@ -39,15 +40,41 @@ type networkSettings struct {
 // podman also omits the paused ones.
 var stoppedStates = []string{"created", "configured", "initialized", "exited", "stopped", "dead", "removing"}
 
-func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]containernet.Container, error) {
-	var listed []struct {
-		ID              string
-		Names           []string
-		State           string
-		Labels          map[string]string
-		NetworkSettings networkSettings
+type listedContainer struct {
+	ID              string
+	Names           []string
+	State           string
+	Ports           []struct{ PrivatePort, PublicPort uint16 }
+	Labels          map[string]string
+	NetworkSettings networkSettings
+}
+
+// name returns the container's own name, or "". Its other names, such as /app/db, are links.
+func (l listedContainer) name() string {
+	i := slices.IndexFunc(l.Names, func(name string) bool { return strings.LastIndex(name, "/") <= 0 })
+	if i < 0 {
+		return ""
 	}
-	if err := e.call(ctx, "GET", "/containers/json?all=true", nil, &listed); err != nil {
+	return strings.TrimPrefix(l.Names[i], "/")
+}
+
+func (l listedContainer) published() (ports []uint16) {
+	for _, p := range l.Ports {
+		if p.PublicPort != 0 {
+			ports = append(ports, p.PrivatePort)
+		}
+	}
+	return ports
+}
+
+func (e *engine) list(ctx context.Context) (listed []listedContainer, err error) {
+	err = e.call(ctx, "GET", "/containers/json?all=true", nil, &listed)
+	return listed, err
+}
+
+func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]containernet.Container, error) {
+	listed, err := e.list(ctx)
+	if err != nil {
 		return nil, err
 	}
 	var containers []containernet.Container
@@ -59,9 +86,7 @@ func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]contain
 		}
 		// A network of the engine's own may have the name of a segment, but not its subnet.
 		joined := slices.DeleteFunc(slices.Clone(segments), func(s containernet.Segment) bool { return !s.Subnet.Contains(addrOn(s)) })
-		// Other names, such as /app/db, are links.
-		i := slices.IndexFunc(l.Names, func(name string) bool { return strings.LastIndex(name, "/") <= 0 })
-		if len(joined) == 0 || i < 0 || slices.Contains(stoppedStates, l.State) {
+		if len(joined) == 0 || l.name() == "" || slices.Contains(stoppedStates, l.State) {
 			continue
 		}
 		var details struct {
@@ -84,9 +109,10 @@ func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]contain
 		}
 		for _, s := range joined {
 			containers = append(containers, containernet.Container{
-				Name: strings.TrimPrefix(l.Names[i], "/"), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
+				Name: l.name(), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
 				Aliases:   append(details.NetworkSettings.Networks[s.Name].Aliases, details.Config.Hostname),
 				Unhealthy: details.State.Paused || details.State.Health.Status == "unhealthy", ResolvConf: details.ResolvConfPath,
+				Starting: l.Labels[containernet.WaitHealthyLabel] == "true" && details.State.Health.Status == "starting", Ports: l.published(),
 			})
 		}
 	}

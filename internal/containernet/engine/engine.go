@@ -144,6 +144,8 @@ func (e *engine) call(ctx context.Context, method, path string, body, result any
 }
 
 type network struct {
+	ID     string
+	Scope  string
 	Name   string
 	IPAM   struct{ Config []struct{ Subnet string } }
 	Labels map[string]string
@@ -172,7 +174,7 @@ func (e *engine) Inspect(ctx context.Context, _ containernet.Host, s containerne
 	switch {
 	case n.Labels[ownerLabel] == "":
 		return true, mismatch("was not created by meshkv")
-	case len(n.IPAM.Config) == 0 || n.IPAM.Config[0].Subnet != s.Subnet.String():
+	case s.Subnet.IsValid() && (len(n.IPAM.Config) == 0 || n.IPAM.Config[0].Subnet != s.Subnet.String()):
 		return true, mismatch("does not have the subnet " + s.Subnet.String())
 	}
 	return true, nil

@@ -1,7 +1,6 @@
 package kernel
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -22,14 +21,15 @@ import (
 var namespacePatterns = []string{"/run/docker/netns/*", "/run/snap.docker/netns/*", "/run/netns/*", "/proc/[0-9]*/ns/net"}
 
 func listLinks() ([]netlink.Link, error) {
-	links, err := netlink.LinkList()
-	for attempt := 0; errors.Is(err, netlink.ErrDumpInterrupted) && attempt < 5; attempt++ { // a container has just started or stopped
-		links, err = netlink.LinkList()
-	}
+	links, err := dump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
 	return links, nil
+}
+
+func listAddrs() ([]netlink.Addr, error) {
+	return dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, unix.AF_INET) })
 }
 
 // portsOf returns the named bridge, or nil, and the links that are connected to it.
@@ -57,6 +57,10 @@ func (linux) Attachments(h containernet.Host) (attached []containernet.Attachmen
 			}
 		}
 	}
+	hostAddrs, err := listAddrs()
+	if err != nil {
+		return nil, false, err
+	}
 	complete = true
 	for _, pattern := range namespacePatterns {
 		if len(missing) == 0 {
@@ -65,9 +69,11 @@ func (linux) Attachments(h containernet.Host) (attached []containernet.Attachmen
 		paths, _ := filepath.Glob(pattern) // the patterns are valid
 		for _, path := range paths {
 			if id := namespaceID(path); missing[id] > 0 {
-				if legs, err := examineNamespace(h, segments, path); err == nil {
+				if legs, exits, err := examineNamespace(h, segments, hostAddrs, path); err == nil {
 					for _, l := range legs {
-						attached = append(attached, containernet.Attachment{Addr: l.addr, Netns: path, Misrouted: len(l.missing) > 0})
+						attached = append(attached, containernet.Attachment{
+							Addr: l.addr, Netns: path, Misrouted: len(l.missing) > 0, WrongExit: len(exits.repairs) > 0, Others: exits.others,
+						})
 					}
 					complete = complete && len(legs) >= missing[id]
 					delete(missing, id)
@@ -102,17 +108,21 @@ type leg struct {
 
 // examineNamespace returns at least one leg. If the namespace lacks a route to the name server,
 // that is the last missing route of the last leg.
-func examineNamespace(h containernet.Host, segments []containernet.Segment, path string) (legs []leg, err error) {
+func examineNamespace(h containernet.Host, segments []containernet.Segment, hostAddrs []netlink.Addr, path string) (legs []leg, exits exitPlan, err error) {
 	err = inNamespace(path, func() error {
-		addrs, err := netlink.AddrList(nil, unix.AF_INET)
+		addrs, err := listAddrs()
 		if err != nil {
 			return err
 		}
+		if exits, err = planExits(h.Containers, segments, hostAddrs, addrs); err != nil {
+			return err
+		}
 		linkTo := func(addr netip.Addr) int {
-			if routes, err := netlink.RouteGet(addr.AsSlice()); err == nil && len(routes) > 0 { // fails if there is no route
-				return routes[0].LinkIndex
+			routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: exits.movesDefault})
+			if err != nil || len(routes) == 0 || exits.movesDefault && isDefault(routes[0]) { // fails if there is no route
+				return 0
 			}
-			return 0
+			return routes[0].LinkIndex
 		}
 		for _, s := range segments {
 			i := slices.IndexFunc(addrs, func(addr netlink.Addr) bool { return s.Subnet.Contains(vxlan.Prefix(addr.IPNet).Addr()) })
@@ -136,7 +146,7 @@ func examineNamespace(h containernet.Host, segments []containernet.Segment, path
 		}
 		return nil
 	})
-	return legs, err
+	return legs, exits, err
 }
 
 // otherSubnet returns an address of the range that is not in the subnet of h.
@@ -148,7 +158,11 @@ func otherSubnet(h containernet.Host) netip.Addr {
 
 // AddRoutes implements containernet.Bridge.
 func (linux) AddRoutes(h containernet.Host, a containernet.Attachment) error {
-	legs, err := examineNamespace(h, h.Segments(), a.Netns)
+	hostAddrs, err := listAddrs()
+	if err != nil {
+		return err
+	}
+	legs, exits, err := examineNamespace(h, h.Segments(), hostAddrs, a.Netns)
 	if err == nil {
 		// The route to the name server comes last, so a container that has resolved a name can reach it.
 		err = inNamespace(a.Netns, func() error {
@@ -159,7 +173,7 @@ func (linux) AddRoutes(h containernet.Host, a containernet.Attachment) error {
 					}
 				}
 			}
-			return nil
+			return exits.apply()
 		})
 	}
 	if err != nil {

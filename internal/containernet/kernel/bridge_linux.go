@@ -105,10 +105,17 @@ func (c chain) deletePresent(listing string) (commands []string) {
 func dnsTable(h containernet.Host, servers []netip.Addr) table {
 	var named, forwarded, local []string
 	for _, server := range append([]netip.Addr{containernet.DNSAddr}, servers...) {
+		var bridges []string // which cannot rely on the gateway
+		if server == containernet.DNSAddr {
+			bridges = engineBridges(h)
+		}
+		if server != h.Gateway() && h.Block().IsValid() {
+			bridges = append(bridges, namedBridges)
+		}
 		for _, protocol := range []string{"udp", "tcp"} {
 			redirect := fmt.Sprintf("-p %s -m %[1]s --dport 53 -j DNAT --to-destination %v:%d", protocol, h.Gateway(), h.ResolverPort())
-			if server != h.Gateway() && h.Block().IsValid() {
-				named = append(named, fmt.Sprintf("-d %v/32 -i %s -p %s -m %[3]s --dport 53 -j DNAT --to-destination %v:%d", server, namedBridges, protocol, h.TunnelAddr(), h.ResolverPort()))
+			for _, bridge := range bridges {
+				named = append(named, fmt.Sprintf("-d %v/32 -i %s -p %s -m %[3]s --dport 53 -j DNAT --to-destination %v:%d", server, bridge, protocol, h.TunnelAddr(), h.ResolverPort()))
 			}
 			if server == containernet.DNSAddr || server == h.Gateway() {
 				local = append(local, fmt.Sprintf("-d %v/32 %s", server, redirect))
@@ -129,7 +136,8 @@ func redirectDNS(ctx context.Context, h containernet.Host) (changed bool, err er
 			return false, err
 		}
 		servers = append(servers, inheritedServers(dns.ResolvConf, func(ip netip.Addr) bool {
-			return h.Network.Range.Contains(ip) || h.Named.Range.Contains(ip) || slices.ContainsFunc(own, func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(ip.AsSlice()) })
+			return h.Network.Range.Contains(ip) || slices.ContainsFunc(h.Blocks(), func(b netip.Prefix) bool { return b.Contains(ip) }) ||
+				slices.ContainsFunc(own, func(a net.Addr) bool { return a.(*net.IPNet).IP.Equal(ip.AsSlice()) })
 		})...)
 	}
 	if changed, err = dnsTable(h, servers).edit(ctx, chain.repairs); !changed {

@@ -32,6 +32,8 @@ type System interface {
 	// ListenDNS binds UDP and TCP at addr, even if the host does not have that address
 	// yet: podman and CNI create the bridge only for the first container.
 	ListenDNS(ctx context.Context, addr netip.AddrPort) (*net.UDPConn, net.Listener, error)
+	// OnEngineBridge is as in containernet.Resolver, and is safe for concurrent use.
+	OnEngineBridge(h containernet.Host, addr netip.Addr) bool
 	WireGuard() containernet.WireGuardDevice
 	// ServeWireGuard implements UserspaceCommand; see wireguard.Serve.
 	ServeWireGuard(ctx context.Context, stdout io.Writer) error

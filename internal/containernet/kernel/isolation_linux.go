@@ -65,6 +65,7 @@ func (s *steps) guard(ctx context.Context, h containernet.Host) {
 func (linux) Guard(ctx context.Context, h containernet.Host) (changes []string, err error) {
 	var s steps
 	s.guard(ctx, h)
+	s.note("redirect DNS")(dnsTable(h, nil).edit(ctx, chain.repairs)) // or queries would follow the default route
 	return s.changes, errors.Join(s.errs...)
 }
 
@@ -73,7 +74,6 @@ func (linux) Guard(ctx context.Context, h containernet.Host) (changes []string, 
 func (linux) Isolate(ctx context.Context, h containernet.Host) (changes []string, err error) {
 	var s steps
 	s.guard(ctx, h)
-	s.note("route the ranges to the tunnel")(routeToTunnel(h))
 	s.note("repair the bridges")(repairBridges(h))
 	s.note("free the addresses of ended containers")(freeReservations(ctx, h))
 	s.note("install the fallback rules")(fallbackTable(h).edit(ctx, chain.appendMissing, namedFallback.appendIf(h.Block().IsValid())))
@@ -113,11 +113,13 @@ func rawTable(h containernet.Host) table {
 	for _, device := range barredFromVXLAN(h) { // for this host, also as a broadcast
 		rules = append(rules, fmt.Sprintf("-i %s -p udp -m udp --dport %d -m addrtype ! --dst-type UNICAST -j DROP", device, h.Network.Port))
 	}
+	for _, bridge := range engineBridges(h) {
+		rules = append(rules, fmt.Sprintf("-d %v/32 -i %s -j RETURN", containernet.DNSAddr, bridge))
+	}
 	rules = append(rules,
 		// Since version 28, Docker drops packets for containers in this chain, unless they come from the bridge.
 		fmt.Sprintf("-s %v -d %v -i %s -j ACCEPT", h.Network.Range, h.Subnet, tunnels),
-		// A container that is still misrouted must repeat its query. With an answer, it
-		// would open a connection from the wrong address, and wait for that to time out.
+		// The resolver serves only this host.
 		fmt.Sprintf("-d %v/32 ! -i %s -j DROP", containernet.DNSAddr, ownDevices),
 	)
 	if named := h.Named.Range; named.IsValid() {
@@ -127,65 +129,102 @@ func rawTable(h containernet.Host) table {
 		for _, s := range h.NamedSegments() {
 			rules = append(rules, fmt.Sprintf("-s %v -i %s -j RETURN", s.Subnet, s.Bridge))
 		}
-		rules = append(rules, fmt.Sprintf("-i %s -j DROP", namedBridges), fmt.Sprintf("-s %v ! -i lo -j DROP", named))
+		rules = append(rules, fmt.Sprintf("-i %s -j DROP", namedBridges))
+		for _, block := range h.Blocks() {
+			rules = append(rules, fmt.Sprintf("-s %v ! -i lo -j DROP", block))
+		}
 	}
 	return table{"raw", []chain{{"PREROUTING", rules}}}
 }
 
 // barredFromVXLAN returns the devices from which containers could send VXLAN packets of their own,
 // with any inner source. A host would accept them once they are masqueraded, or if the outer source
-// is forged too. The engines' bridges are known by name, so that the rules cover future ones.
+// is forged too.
 func barredFromVXLAN(h containernet.Host) []string {
 	if h.WireGuard != nil || !h.Block().IsValid() {
 		return nil
 	}
-	return slices.DeleteFunc([]string{ownDevices, "docker+", "br-+", "podman+", "cni+", "nerdctl+"}, func(pattern string) bool {
-		return strings.HasPrefix(h.Interface, strings.TrimSuffix(pattern, "+"))
-	})
+	return append([]string{ownDevices}, engineBridges(h)...)
 }
 
-// isolationTable separates the named networks. With WireGuard, it also drops the packets for
-// containers that a route would send anywhere but into the tunnel: all those for the guarded
-// ranges, and those that containers send to the rest of the range.
+// engineBridges returns patterns for the bridges of the engines' own networks. They are known by
+// name, so that the rules cover future ones.
+func engineBridges(h containernet.Host) []string {
+	return slices.DeleteFunc([]string{"docker+", "br-+", "podman+", "cni+", "nerdctl+"}, func(pattern string) bool { return matches(pattern, h.Interface) })
+}
+
+func matches(pattern, device string) bool {
+	return strings.HasPrefix(device, strings.TrimSuffix(pattern, "+"))
+}
+
+// OnEngineBridge implements System.
+func (k linux) OnEngineBridge(h containernet.Host, addr netip.Addr) bool {
+	route, err := k.Route(addr)
+	return err == nil && route.Prefix.Bits() > 1 && slices.ContainsFunc(engineBridges(h), func(pattern string) bool { return matches(pattern, route.Device) })
+}
+
 func isolationTable(h containernet.Host, guarded []netip.Prefix) table {
-	var forward, leaving []string
-	if named := h.Named.Range; named.IsValid() {
-		for _, device := range barredFromVXLAN(h) {
-			forward = append(forward, fmt.Sprintf("-i %s ! -o %[1]s -p udp -m udp --dport %d -j DROP", device, h.Network.Port))
-		}
-		forward = append(forward,
-			"-m conntrack --ctstate RELATED,ESTABLISHED -j RETURN", // so the number of networks does not affect throughput
-			fmt.Sprintf("! -i %s ! -o %[1]s -m conntrack --ctstate DNAT -j RETURN", tunnels),
-			fmt.Sprintf("-i %s -o %[1]s -j RETURN", containernet.WireGuardName), // as a relay
-		)
-		for _, s := range h.NamedSegments() {
-			forward = append(forward, fmt.Sprintf("-i %s -o %[1]s -j RETURN", s.Bridge))
-			for _, peer := range s.Peers {
-				forward = append(forward,
-					fmt.Sprintf("-d %v -i %s -o %s -j RETURN", peer, s.Bridge, tunnels),
-					fmt.Sprintf("-s %v -i %s -o %s -j RETURN", peer, tunnels, s.Bridge))
-			}
-		}
-		forward = append(forward, fmt.Sprintf("-d %v -j DROP", named), fmt.Sprintf("-s %v -d %v -j DROP", named, h.Network.Range))
+	var forward []string
+	for _, addr := range h.Quarantined {
+		forward = append(forward, fmt.Sprintf("-d %v/32 -i %s -m conntrack --ctstate NEW -j DROP", addr, tunnels))
 	}
-	if h.WireGuard != nil {
-		leaving = []string{
-			"-o lo -j RETURN", fmt.Sprintf("-o %s -j RETURN", ownDevices),
-			fmt.Sprintf("-s %v -d %v -m conntrack ! --ctstate DNAT -j DROP", h.Subnet, h.Network.Range), // a published port may reply
-		}
-		for _, r := range guarded {
-			leaving = append(leaving, fmt.Sprintf("-d %v -j DROP", r))
-		}
-	}
-	return table{"mangle", []chain{{"FORWARD", forward}, {"POSTROUTING", leaving}}}
+	return table{"mangle", []chain{{"FORWARD", append(forward, separationRules(h)...)}, {"POSTROUTING", clearTextRules(h, guarded)}}}
 }
 
-// rangesOf returns the addresses of all containers.
-func rangesOf(h containernet.Host) []netip.Prefix {
-	if h.Named.Range.IsValid() {
-		return []netip.Prefix{h.Network.Range, h.Named.Range}
+// separationRules separate the named networks.
+func separationRules(h containernet.Host) (rules []string) {
+	if !h.Named.Range.IsValid() {
+		return nil
 	}
-	return []netip.Prefix{h.Network.Range}
+	for _, device := range barredFromVXLAN(h) {
+		rules = append(rules, fmt.Sprintf("-i %s ! -o %[1]s -p udp -m udp --dport %d -j DROP", device, h.Network.Port))
+	}
+	rules = append(rules, "-m conntrack --ctstate RELATED,ESTABLISHED -j RETURN") // so the number of networks does not affect throughput
+	segments := h.NamedSegments()
+	for _, s := range segments {
+		if s.Internal {
+			rules = append(rules, fmt.Sprintf("! -d %v -i %s ! -o %[2]s -j DROP", h.Named.Range, s.Bridge), fmt.Sprintf("-i %s ! -o %s -j DROP", s.Bridge, ownDevices))
+		}
+	}
+	rules = append(rules,
+		fmt.Sprintf("! -i %s ! -o %[1]s -m conntrack --ctstate DNAT -j RETURN", tunnels),
+		fmt.Sprintf("-i %s -o %[1]s -j RETURN", containernet.WireGuardName), // as a relay
+	)
+	for _, s := range segments {
+		rules = append(rules, fmt.Sprintf("-i %s -o %[1]s -j RETURN", s.Bridge))
+		for _, peer := range s.Peers {
+			rules = append(rules,
+				fmt.Sprintf("-d %v -i %s -o %s -j RETURN", peer, s.Bridge, tunnels),
+				fmt.Sprintf("-s %v -i %s -o %s -j RETURN", peer, tunnels, s.Bridge))
+		}
+	}
+	for _, block := range h.Blocks() {
+		rules = append(rules, fmt.Sprintf("-d %v -j DROP", block))
+	}
+	for _, r := range reservedRanges(h) {
+		rules = append(rules, fmt.Sprintf("-d %v -i %s -j DROP", r, ownDevices))
+	}
+	return append(rules, fmt.Sprintf("-s %v -d %v -j DROP", h.Named.Range, h.Network.Range))
+}
+
+// clearTextRules drop the packets for containers that a route would send anywhere but into WireGuard:
+// all those for the guarded ranges, and those that containers send to the rest of their range.
+func clearTextRules(h containernet.Host, guarded []netip.Prefix) []string {
+	if h.WireGuard == nil {
+		return nil
+	}
+	const fromContainers = "-s %v -d %v -m conntrack ! --ctstate DNAT -j DROP" // a published port may reply
+	rules := []string{"-o lo -j RETURN", fmt.Sprintf("-o %s -j RETURN", ownDevices)}
+	for _, r := range containernet.Subtract(h.Network.Range, h.AllowedRoutes()) {
+		rules = append(rules, fmt.Sprintf(fromContainers, h.Subnet, r))
+	}
+	for _, r := range reservedRanges(h) { // a connection can outlive the block of its peer
+		rules = append(rules, fmt.Sprintf(fromContainers, h.Block(), r))
+	}
+	for _, r := range guarded {
+		rules = append(rules, fmt.Sprintf("-d %v -j DROP", r))
+	}
+	return rules
 }
 
 // markPublished marks the packets between a container and a port that another one publishes on

@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"os"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 	"github.com/meshkv/meshkv/internal/containernet/wireguard"
@@ -23,6 +21,9 @@ const (
 	// unreachableMetric identifies the route that rejects packets for unassigned subnets,
 	// which would otherwise leave through the default gateway.
 	unreachableMetric = 7950
+	// tunnelMetric identifies the routes of a policy that lead into the tunnel. They precede those
+	// with unreachableMetric, and follow those of VXLAN and those that set an MTU.
+	tunnelMetric = 7949
 )
 
 type linux struct {
@@ -66,31 +67,6 @@ func (linux) Lock(dir string) (unlock func(), err error) {
 		return nil, fmt.Errorf("lock %s: %w", dir, err)
 	}
 	return func() { f.Close() }, nil
-}
-
-func (k linux) CheckRange(r netip.Prefix) error {
-	routes, err := k.nl.RouteList(nil, unix.AF_INET)
-	if err != nil {
-		return fmt.Errorf("list routes: %w", err)
-	}
-	for _, route := range routes {
-		dst := vxlan.Prefix(route.Dst)
-		// VPNs override the default route with two /1 routes.
-		if dst.Bits() <= 1 || !dst.Overlaps(r) || route.Type == unix.RTN_UNREACHABLE && route.Priority == unreachableMetric {
-			continue
-		}
-		device := ""
-		if link, err := k.nl.LinkByIndex(route.LinkIndex); err == nil {
-			name := link.Attrs().Name
-			if isOwnDevice(name) {
-				continue
-			}
-			device = " on " + name
-		}
-		return fmt.Errorf("%w: the range %v overlaps this host's route to %v%s; remove that route, or choose another range with 'meshkv net init'",
-			client.ErrConflict, r, dst, device)
-	}
-	return nil
 }
 
 func (k linux) Configure(ctx context.Context, h containernet.Host, switching bool) (changes []string, err error) {
@@ -161,7 +137,7 @@ func (k linux) removeLink(name string) error {
 
 // Remove leaves IP forwarding enabled, because other networks may have come to rely on it.
 func (k linux) Remove(ctx context.Context, h containernet.Host) error {
-	errs := []error{k.RemoveTunnel(), removeAdmission(ctx), removeIsolation(ctx, h)}
+	errs := []error{k.RemoveTunnel(), removeAdmission(ctx), removeIsolation(ctx, h), os.RemoveAll(containernet.CatalogCachePath(containernet.CNIDataDir, h))}
 	if h.Runtime == containernet.CNI { // engines delete their bridges themselves
 		errs = append(errs, k.removeLink(containernet.BridgeName))
 	}

@@ -36,6 +36,9 @@ func tablesFor(h containernet.Host) []table {
 		fmt.Sprintf("-s %v -d %[1]v -i %s -o %[2]s -j ACCEPT", all, containernet.WireGuardName), // as a relay
 	}
 	input := append(acceptDNS(h, h.Gateway(), bridge), fmt.Sprintf("-d %v/32 -i %s -p icmp -j ACCEPT", h.TunnelAddr(), tunnel)) // probes
+	for _, other := range engineBridges(h) {
+		input = append(input, acceptDNS(h, h.TunnelAddr(), other)...)
+	}
 	source := []string{
 		fmt.Sprintf("-s %v -o %s -j ACCEPT", own, tunnel), // skips the engine's masquerading
 		fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", own, all, bridge),
@@ -49,6 +52,9 @@ func tablesFor(h containernet.Host) []table {
 		source = append(source,
 			fmt.Sprintf("-s %v -o %s -j ACCEPT", block, tunnel),
 			fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", block, named, namedBridges))
+		if len(h.Policy.AllowedRoutes) > 0 {
+			source = append(source, fmt.Sprintf("-s %v ! -o %s -m addrtype ! --dst-type LOCAL -j MASQUERADE", block, namedBridges))
+		}
 	}
 	forward = append(forward,
 		// The tunnel connects only the containers of this network. An engine's other

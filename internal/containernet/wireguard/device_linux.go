@@ -26,7 +26,8 @@ const (
 	// routeInterval is how often the routes that have an MTU are repaired.
 	routeInterval = 10 * time.Second
 	// mtuRouteMetric keeps those routes from replacing others to the same subnet, such as those of VXLAN.
-	mtuRouteMetric = 7952
+	// It is below the metrics of the other routes to a block of named networks.
+	mtuRouteMetric = 7948
 )
 
 // A Device is a WireGuard device in the network namespace of the calling thread. It is not
@@ -179,8 +180,8 @@ func (d *Device) Apply(plan Plan) error {
 	return nil
 }
 
-// setMTUs maintains the routes that have an MTU. Each is a narrower copy of the route that would
-// otherwise lead to the device, so it is in the same routing table.
+// setMTUs maintains the routes that have an MTU. Each overrides the route of the main table
+// that would otherwise lead to the device.
 func (d *Device) setMTUs(want map[netip.Prefix]int) error {
 	if maps.Equal(want, d.mtus) && time.Since(d.routed) < routeInterval {
 		return nil
@@ -190,18 +191,18 @@ func (d *Device) setMTUs(want map[netip.Prefix]int) error {
 		return err
 	}
 	index := link.Attrs().Index
-	routes, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
+	routes, err := netlink.RouteListFiltered(unix.AF_INET, &netlink.Route{LinkIndex: index}, netlink.RT_FILTER_OIF)
 	errs := []error{err}
 	for _, r := range routes {
 		dst := vxlan.Prefix(r.Dst)
-		if r.MTU != 0 && want[dst] == 0 {
+		if r.MTU != 0 && (want[dst] == 0 || r.Priority != mtuRouteMetric) { // version 0.5 used another metric
 			errs = append(errs, netlink.RouteDel(&r))
 		}
 		if r.MTU != 0 || r.Type != unix.RTN_UNICAST {
 			continue
 		}
 		for subnet, mtu := range want {
-			if dst.Bits() < subnet.Bits() && dst.Contains(subnet.Addr()) {
+			if dst.Bits() <= subnet.Bits() && dst.Contains(subnet.Addr()) {
 				errs = append(errs, netlink.RouteReplace(&netlink.Route{
 					LinkIndex: index, Table: r.Table, Scope: r.Scope, Src: r.Src, Dst: vxlan.IPNet(subnet), MTU: mtu, Priority: mtuRouteMetric,
 				}))

@@ -55,6 +55,7 @@ const (
 	RemovedHandover  = 7 // nodes take the files of removed keyspaces from a node that leaves
 	RenewedMarks     = 7 // repairs know program.RenewedMark
 	SplitFloors      = 7 // servers raise a floor above that of another placement table
+	NetSurveys       = 7 // a host of the container network answers surveys, and supports internal networks
 	RetainedSettings = 7 // a removal leaves the settings of a restorable keyspace in the registry
 )
 

@@ -1,0 +1,211 @@
+package containernet
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
+)
+
+func (h *testHost) createAndWait(d Definition, o CreateOptions) (NetworkStatus, error) {
+	return CreateNetwork(h.t.Context(), h.options.Cluster, h.options.Catalog, d, o)
+}
+
+func useOf(prefix string) Use { return Use{Prefix: netip.MustParsePrefix(prefix), What: prefix} }
+
+func (h *testHost) use(prefix string) { h.kernel.with(func() { h.kernel.uses = []Use{useOf(prefix)} }) }
+
+func joinAll(t *testing.T, hosts ...*testHost) {
+	for _, h := range hosts {
+		h.join()
+	}
+	awaitAgreement(t, hosts...)
+	nodetest.Settle(time.Second)
+}
+
+// withTwoHosts runs a test on a network without named networks.
+func withTwoHosts(t *testing.T, test func(t *testing.T, a, b *testHost)) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+		joinAll(t, hosts...)
+		test(t, hosts[0], hosts[1])
+	})
+}
+
+// expectRefusal checks that the creation of a network fails with that text, and leaves no network.
+func (h *testHost) expectRefusal(d Definition, o CreateOptions, text string) {
+	h.t.Helper()
+	if _, err := h.createAndWait(d, o); !errors.Is(err, client.ErrConflict) || !strings.Contains(err.Error(), text) {
+		h.t.Fatalf("got %v, want a conflict with %q", err, text)
+	}
+	nodetest.Settle(5 * time.Second)
+	if networks, err := Networks(h.t.Context(), h.Node, h.options.Catalog); len(networks) != 1 {
+		h.t.Fatalf("the refusal has left %+v (%v)", networks, err)
+	}
+}
+
+func TestChosenBlocksAvoidAllUses(t *testing.T) {
+	random, candidates, chosen := rand.New(rand.NewPCG(tier.Seed(t), 0)), testNetwork.candidateRanges(), map[netip.Prefix]bool{}
+	for range 200 {
+		h := Host{Network: testNetwork, Subnet: prefixAt(firstOf(testNetwork.Range)+random.Uint64N(256)<<8, 24), Level: protocol.NetSurveys - random.IntN(2)}
+		uses := make([]Use, 1<<random.IntN(10))
+		for i := range uses {
+			uses[i].Prefix = prefixAt(firstOf(candidates[random.IntN(len(candidates))])+random.Uint64N(1<<19), 18+random.IntN(15)).Masked()
+		}
+		summary := summarize(uses, candidates)
+		r, err := chooseRange(candidates, []Host{h}, summary)
+		if len(summary) > maxUses || err != nil && len(uses) < len(candidates) {
+			t.Fatalf("%d uses have a summary of %d, and give %v", len(uses), len(summary), err)
+		}
+		taken := r
+		chosen[r] = true
+		if err == nil && h.Level == protocol.NetSurveys {
+			taken = h.blockIn(r)
+		}
+		if u, used := useIn(taken, uses); used {
+			t.Fatalf("a host of level %d takes %v, which overlaps %v", h.Level, taken, u.Prefix)
+		}
+	}
+	if len(chosen) < 3 {
+		t.Errorf("only %v were chosen", chosen)
+	}
+}
+
+func TestNamedNetworksTakeNoAddressInUse(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 2})
+		a, b, late := hosts[0], hosts[1], hosts[2]
+		joinAll(t, a, b)
+		b.use("10.48.0.7/32")
+		a.expectRefusal(Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}, CreateOptions{}, "10.48.0.7/32 of the host "+b.Name())
+		if n, err := a.createAndWait(Definition{Name: "shop"}, CreateOptions{}); n.Range.String() != "10.64.0.0/13" || n.ReadyHosts() != 2 {
+			t.Fatalf("got %+v (%v), want the next range on both hosts", n, err)
+		}
+		b.use("10.64.16.9/32")
+		late.use("10.64.24.0/24")
+		late.join()
+		awaitNetworks(t, hosts, "shop")
+		if got := late.record().Block().String(); got != "10.64.32.0/21" {
+			t.Errorf("a new host has the block %s, want the first that no host uses", got)
+		}
+	})
+}
+
+func TestHostThatMissedTheSurveyKeepsItsConnections(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		b.kill()
+		b.use("10.48.0.7/32")
+		if n, err := a.createAndWait(Definition{Name: "shop"}, CreateOptions{}); !strings.Contains(fmt.Sprint(n.Notes), "connections of "+b.Name()) {
+			t.Errorf("got %+v (%v), want a note on the silent host", n, err)
+		}
+		b.runDaemon()
+		nodetest.Settle(5 * time.Second)
+		if n, err := a.createAndWait(Definition{Name: "shop"}, CreateOptions{}); len(b.segments()) > 0 || !strings.Contains(fmt.Sprint(n.failures()), "10.48.0.7") {
+			t.Errorf("got %+v (%v), want the host to refuse the range", n, err)
+		}
+	})
+}
+
+func TestFailedCreationLeavesNoNetwork(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		r, shop := &brokenRuntime{fakeRuntime: b.runtime}, Definition{Name: "shop"}
+		r.broken.Store(true)
+		b.kill()
+		b.options.Runtime = r
+		b.runDaemon()
+		a.expectRefusal(shop, CreateOptions{}, "cannot create shop")
+		awaitNetworks(t, []*testHost{a, b})
+		must(t, a.removeNetwork("shop")) // as scripts for version 0.5 do
+		if err := a.removeNetwork("shop"); !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("a second removal = %v, want ErrNotFound", err)
+		}
+		for _, o := range []CreateOptions{{Partial: true}, {}} { // a repetition keeps an existing network
+			if n, err := a.createAndWait(shop, o); len(n.failures()) != 1 {
+				t.Fatalf("got %+v (%v), want the network with one failure", n, err)
+			}
+		}
+		r.broken.Store(false)
+		awaitNetworks(t, []*testHost{a, b}, "shop")
+	})
+}
+
+func TestSwarmKeepsItsNames(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, worker, manager *testHost) {
+		manager.runtime.with(func() { manager.runtime.role, manager.runtime.inventory.SwarmNetworks = SwarmManager, []string{"shop"} })
+		worker.runtime.with(func() {
+			worker.runtime.role, worker.runtime.inventory.Stopped = SwarmWorker, []StoppedContainer{{Name: "web", Network: "blog", OnSwarm: true}}
+		})
+		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{Partial: true}, "Docker Swarm")
+		worker.expectRefusal(Definition{Name: "blog"}, CreateOptions{}, "stopped container web")
+
+		// Version 0.5 leaves the same state after a refusal.
+		manager.kill()
+		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{}, "none has answered")
+		if n, err := worker.createAndWait(Definition{Name: "shop"}, CreateOptions{Partial: true}); n.ReadyHosts() != 1 || !strings.Contains(fmt.Sprint(n.Notes), "no Swarm manager") {
+			t.Fatalf("got %+v (%v), want the network on the worker, and a note", n, err)
+		}
+		manager.runDaemon()
+		nodetest.Settle(2 * runtimeInterval)
+		for _, h := range []*testHost{worker, manager} {
+			if exists, _ := h.runtime.Inspect(t.Context(), Host{}, Segment{Name: "shop"}); exists {
+				t.Errorf("%s still has the network", h.Name())
+			}
+		}
+	})
+}
+
+func TestHostThatIsOffIsNotReady(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		for _, want := range []int{2, 1} {
+			if n, err := a.createAndWait(Definition{Name: "shop"}, CreateOptions{}); n.ReadyHosts() != want {
+				t.Errorf("got %+v (%v), want %d ready hosts", n, err, want)
+			}
+			b.powerOff()
+			nodetest.Settle(30 * time.Second)
+		}
+	})
+}
+
+func TestInternalNetworkStaysInternal(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		n, err := a.createAndWait(Definition{Name: "back", Internal: true}, CreateOptions{})
+		must(t, err)
+		if s, _ := LoadState(b.options.Dir); s.Format != stateFormat || !s.Host.NamedSegments()[0].Internal {
+			t.Errorf("got the state %+v, want an internal network in a format that version 0.5 rejects", s)
+		}
+		b.runtime.set(Container{Name: "db", Network: "back", Addr: b.segments()[0].Gateway().Next()})
+		ks, err := a.Node.Keyspace(t.Context(), HostsKeyspace)
+		must(t, err)
+		for _, open := range []bool{false, true} { // as version 0.5 would, and as after a removal that the hosts have missed
+			must(t, putJSON(t.Context(), ks, definitionPrefix+"back", definitionRecord{Name: "back", Range: n.Range, Open: open}, nil))
+			nodetest.Settle(5 * time.Second)
+			if a.segments()[0].Internal == open || !b.segments()[0].Internal {
+				t.Errorf("open: %v; got %+v without containers, and %+v with one", open, a.segments(), b.segments())
+			}
+		}
+	})
+}
+
+func TestSidesOfAPartitionAgreeOnARange(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+		joinAll(t, hosts...)
+		hosts[0].use("10.50.3.7/32")
+		c.Net.Isolate(hosts[1].Name())
+		must(t, errors.Join(hosts[0].create("shop"), hosts[1].create("shop")))
+		nodetest.Settle(time.Second)
+		if hosts[0].record().Named.Range == hosts[1].record().Named.Range {
+			t.Fatal("both sides have chosen one range")
+		}
+		c.Net.Heal()
+		awaitNetworks(t, hosts, "shop")
+	})
+}

@@ -1,0 +1,75 @@
+package containernet
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/net/publicsuffix"
+)
+
+const (
+	// ownNamesFile holds the storedOwnNames in the state directory.
+	ownNamesFile   = "names.json"
+	ownNamesFormat = 1
+	// ownNameRetention is how long a name stays with its network after its last container has stopped.
+	ownNameRetention = 30 * 24 * time.Hour
+	// maxFormerNames bounds the names without a container. The oldest are dropped first.
+	maxFormerNames = 4096
+)
+
+// ownNames holds the short names of the named networks, as NAME.NETWORK. They are not forwarded,
+// so a machine called db in the LAN does not get the clients of a database that is stopped. Each
+// value is the Unix time at which the name lost its last container, or 0. A map is never modified.
+type ownNames map[string]int64
+
+type storedOwnNames struct {
+	Format int      `json:"format"`
+	Names  ownNames `json:"names"`
+}
+
+// generatedName matches the ID that an engine gives each container as its host name.
+var generatedName = regexp.MustCompile(`^[0-9a-f]{12}$`)
+
+// update returns the names of x, and the recent ones of o.
+func (o ownNames) update(x *aliasIndex, now time.Time) ownNames {
+	next := ownNames{}
+	for key := range x.named {
+		if key.network != "" && !strings.Contains(key.name, ".") && !generatedName.MatchString(key.name) {
+			next[key.name+"."+key.network] = 0
+		}
+	}
+	var former []string
+	for name, stopped := range o {
+		stopped = cmp.Or(stopped, now.Unix())
+		if _, running := next[name]; !running && now.Sub(time.Unix(stopped, 0)) < ownNameRetention {
+			next[name], former = stopped, append(former, name)
+		}
+	}
+	slices.SortFunc(former, func(a, b string) int { return cmp.Compare(next[b], next[a]) })
+	for _, name := range former[min(len(former), maxFormerNames):] {
+		delete(next, name)
+	}
+	return next
+}
+
+// has reports whether NAME or NAME.NETWORK belongs to one of the networks.
+func (o ownNames) has(name string, networks []string) bool {
+	short, suffix, dotted := strings.Cut(name, ".")
+	return slices.ContainsFunc(networks, func(network string) bool {
+		_, ok := o[short+"."+network]
+		return ok && (!dotted || suffix == network)
+	})
+}
+
+// privateDomains are the top-level domains that LANs commonly use.
+var privateDomains = []string{"consul", "corp", "home", "internal", "intranet", "lan", "local", "localdomain", "private", "test"}
+
+// mayBePublic reports whether a dotted name ends in a top-level domain, as db.shop and web.dev do.
+func mayBePublic(name string) bool {
+	domain := name[strings.LastIndexByte(name, '.')+1:]
+	_, delegated := publicsuffix.PublicSuffix("example." + domain)
+	return delegated || slices.Contains(privateDomains, domain)
+}

@@ -1,0 +1,56 @@
+package containernet
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+func TestRepairsFollowEvents(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, h, _ *testHost) {
+		repairs := func(events int, pause time.Duration) (count int) {
+			h.runtime.with(func() { h.runtime.repairs = 0 })
+			for range events {
+				wait.Notify(h.runtime.kernelEvents)
+				nodetest.Settle(2 * eventDelay)
+			}
+			nodetest.Settle(pause)
+			h.runtime.with(func() { count = h.runtime.repairs })
+			return count
+		}
+		idle, single, storm := repairs(0, auditInterval), repairs(1, 0), repairs(int(5*repairInterval/eventDelay), 0)
+		if idle != 1 || single != 1 || storm > repairBurst+10 {
+			t.Errorf("got %d repairs in an idle minute, %d after one event, and %d in a storm", idle, single, storm)
+		}
+	})
+}
+
+func TestSwappedAddressesAreQuarantined(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		first := b.record().Gateway().Next()
+		site, admin, db := Container{Name: "site", Addr: first}, Container{Name: "admin", Addr: first.Next()}, Container{Name: "db", Addr: first.Next().Next()}
+		b.runtime.set(site, admin, db)
+		a.awaitName("db", db.Addr)
+		b.powerOff()
+		site.Addr, admin.Addr = admin.Addr, site.Addr
+		b.runtime.set(site, admin, db)
+		expect := func(want ...netip.Addr) {
+			t.Helper()
+			nodetest.Settle(20 * time.Second)
+			b.runtime.with(func() {
+				if !slices.Equal(b.runtime.quarantined, want) {
+					t.Errorf("%v are quarantined, want %v", b.runtime.quarantined, want)
+				}
+			})
+		}
+		b.runDaemon()
+		expect(admin.Addr, site.Addr)
+		b.run()
+		a.awaitName("site", site.Addr)
+		expect()
+	})
+}
