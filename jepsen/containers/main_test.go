@@ -25,6 +25,9 @@ const cgroupEnv = "MESHKV_TEST_CGROUP"
 // releasedEnv names the binary of version 0.4.0.
 const releasedEnv = "MESHKV_TEST_RELEASED"
 
+// namedReleaseEnv names the binary of version 0.5.0, the first with named networks.
+const namedReleaseEnv = "MESHKV_TEST_NAMED_RELEASE"
+
 // TestMain runs the tests as the first process of new namespaces. When that process exits,
 // the kernel ends everything that the tests have started.
 func TestMain(m *testing.M) {
@@ -43,7 +46,8 @@ func TestMain(m *testing.M) {
 			}
 			// The release has its own dependencies, and the tests cannot reach the module proxy.
 			released, err := agents.BuildCommit(context.Background(), dir, "41740053")
-			return errors.Join(err, os.Setenv(releasedEnv, released),
+			named, namedErr := agents.BuildCommit(context.Background(), dir, "85d5c322")
+			return errors.Join(err, namedErr, os.Setenv(releasedEnv, released), os.Setenv(namedReleaseEnv, named),
 				os.Setenv(agents.BinaryEnv, binary), os.Setenv(cgroupEnv, "/"+cgroup), os.Setenv("TMPDIR", dir))
 		},
 		Cleanup: func() { isolate.RemoveCgroups(cgroup) },

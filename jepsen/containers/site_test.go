@@ -71,7 +71,7 @@ func newSite(t testing.TB) *site {
 	must(t, s.sw.Plug(netlab.Port{Name: "outside", Inside: s.outside, Link: "eth0", Addr: netip.PrefixFrom(gateway, 24)}))
 	resolver := &dns.Server{Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		r := new(dns.Msg).SetReply(q)
-		if question := q.Question[0]; question.Name != "outside.test." && !strings.HasSuffix(question.Name, ".wildcard.test.") {
+		if question := q.Question[0]; question.Name != "outside.test." && question.Name != "nas." && !strings.HasSuffix(question.Name, ".wildcard.test.") {
 			r.Rcode = dns.RcodeNameError
 		} else if question.Qtype == dns.TypeA {
 			r.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: question.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: gateway.AsSlice()}}

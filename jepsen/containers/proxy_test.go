@@ -1,0 +1,166 @@
+//go:build linux && integration
+
+package containers
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/testutil/manual"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
+)
+
+// replicaScript serves "starting" until the file /ready exists, and then its name.
+const replicaScript = `rm -f /ready /healthy; mkdir -p /www; echo starting >/www/index.html; httpd -p 8080 -h /www
+until test -e /ready; do sleep 0.2; done; echo $NAME >/page; mv /page /www/index.html; touch /healthy; ` + idle
+
+func (h *host) startReplica(name string) {
+	h.runScript(name, replicaScript, "--network", "shop", "--network-alias", "web", "-e", "NAME="+name, "--label", containernet.WaitHealthyLabel+"=true",
+		"--health-cmd", "test -e /healthy", "--health-interval", "2s", "--health-start-period", "1h")
+}
+
+func (h *host) makeHealthy(name string) {
+	h.run(h.runtime, "exec", name, "/bin/busybox", "touch", "/ready")
+	if h.runtime == containernet.Podman { // which needs systemd to run the checks by itself
+		await(h.t, func() error { _, err := h.try("podman", "healthcheck", "run", name); return err })
+	}
+}
+
+// startProxy runs one of this machine's programs in a container on two networks, and publishes its port 80.
+func (h *host) startProxy(program, port, config, args string) *visitor {
+	path, err := exec.LookPath(program)
+	must(h.t, err)
+	must(h.t, os.WriteFile(h.path("/run/"+program+".yml"), []byte(config), 0o644))
+	flags := []string{"--network", "shop", "-p", port + ":80", "-v", path + ":/proxy:ro", "-v", "/run/" + program + ".yml:/config.yml:ro", "--tmpfs", "/var/lib/nginx"}
+	libraries, _ := filepath.Glob("/lib*") // the pattern is valid
+	for _, path := range append(libraries, "/usr/lib", "/etc/passwd", "/etc/group") {
+		flags = append(flags, "-v", path+":"+path+":ro")
+	}
+	h.runScript(program, "exec /proxy "+args, append(flags, "--cap-add", "NET_ADMIN")...)
+	h.run(h.runtime, "network", "connect", "blog", program)
+	if h.runtime == containernet.Podman { // which chooses among its default routes at random
+		h.run("podman", "exec", program, "/bin/busybox", "ip", "route", "replace", "default", "via", h.segment("blog").Gateway().String())
+	}
+	v := &visitor{name: program, pages: map[string]int{}}
+	var wg sync.WaitGroup
+	h.t.Cleanup(wg.Wait)
+	wg.Go(func() { v.visit(h.t.Context(), h.site.outside, "http://"+h.addr.String()+":"+port) })
+	return v
+}
+
+// A visitor keeps requesting the shop's page from a proxy.
+type visitor struct {
+	name string
+
+	mu    sync.Mutex     // protects pages
+	pages map[string]int // how often each has arrived
+}
+
+func (v *visitor) visit(ctx context.Context, from netlab.Namespace, address string) {
+	browser := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: from.DialContext, DisableKeepAlives: true}}
+	request, _ := http.NewRequestWithContext(ctx, "GET", address, nil) // the address is valid
+	for request.Host = "shop.example.com"; wait.Sleep(ctx, 50*time.Millisecond) == nil; {
+		page := "error"
+		if response, err := browser.Do(request); err == nil {
+			if body, err := io.ReadAll(response.Body); err == nil && response.StatusCode == http.StatusOK {
+				page = strings.TrimSpace(string(body))
+			}
+			response.Body.Close()
+		}
+		v.mu.Lock()
+		v.pages[page]++
+		v.mu.Unlock()
+	}
+}
+
+func (v *visitor) seen() map[string]int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return maps.Clone(v.pages)
+}
+
+// awaitPages waits until each visitor has received a page that many more times.
+func awaitPages(t *testing.T, visitors []*visitor, page string, count int) {
+	t.Helper()
+	for _, v := range visitors {
+		before := v.seen()[page]
+		await(t, func() error {
+			if seen := v.seen(); seen[page] < before+count {
+				return fmt.Errorf("%s has served %v, want more of %s", v.name, seen, page)
+			}
+			return nil
+		})
+	}
+}
+
+// The guide's nginx and Traefik stand before two replicas, through a rolling update and a reboot that swaps addresses.
+func TestGuideProxies(t *testing.T) {
+	needPrograms(t, "nginx", "traefik")
+	t.Parallel()
+	recipes := manual.Blocks(t, "../../docs/network.md", "Put a proxy in front")
+	for _, runtime := range []string{containernet.Docker, containernet.Podman} {
+		t.Run(runtime, func(t *testing.T) {
+			front, back := newPair(t, runtime, runtime)
+			createNetwork("shop", front, back)
+			createNetwork("blog", front, back)
+			for _, h := range front.site.hosts {
+				h.startReplica("old-" + h.name)
+				h.makeHealthy("old-" + h.name)
+			}
+			visitors := []*visitor{
+				front.startProxy("nginx", "80", "daemon off; pid /pid; events {} http { access_log off;"+recipes[1]+"}", "-e stderr -c /config.yml"),
+				front.startProxy("traefik", "81", recipes[2], "--global.checknewversion=false --global.sendanonymoususage=false --providers.file.filename=/config.yml"),
+			}
+			for _, h := range front.site.hosts {
+				awaitPages(t, visitors, "old-"+h.name, 1)
+				h.startReplica("new-" + h.name)
+				awaitPages(t, visitors, "old-"+h.name, 20)
+				h.makeHealthy("new-" + h.name)
+				awaitPages(t, visitors, "new-"+h.name, 1)
+				h.run(runtime, "stop", "old-"+h.name)
+				awaitPages(t, visitors, "new-"+h.name, 20)
+			}
+
+			addr := back.adopt("new-h2", "shop").addr
+			back.run("cp", "-r", "/etc/containers", "/var/lib/etc") // podman's networks; only /var/lib is on the disk
+			back.powerOff()
+			back.boot()
+			back.run("cp", "-rT", "/var/lib/etc", "/etc/containers")
+			back.run("meshkv", "net", "guard")
+			back.startEngine()
+			back.runScript("admin", "echo admin >/index.html; httpd -f -p 8080", "--network", "shop", "--ip", addr.String())
+			back.run(runtime, "start", "new-h2")
+			// The agent brings the old names back, and is then too slow to take the new ones.
+			back.startAgent()
+			front.awaitLookup("nginx", "web.shop.meshkv", addr.String())
+			back.agent.stop(syscall.SIGKILL)
+			back.startDaemon()
+			awaitPages(t, visitors, "new-h1", 40)
+			back.startAgent()
+			front.awaitPing("nginx", "admin.shop.meshkv", pingReplied)
+			awaitPages(t, visitors, "new-h1", 20)
+			back.makeHealthy("new-h2")
+			awaitPages(t, visitors, "new-h2", 1)
+			for _, v := range visitors {
+				seen := v.seen()
+				t.Log(v.name, seen)
+				if seen["starting"]+seen["admin"] > 0 {
+					t.Errorf("%s has reached a starting replica or another service", v.name)
+				}
+			}
+		})
+	}
+}

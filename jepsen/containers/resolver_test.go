@@ -1,0 +1,77 @@
+//go:build linux && integration
+
+package containers
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+
+	"github.com/meshkv/meshkv/internal/containernet"
+)
+
+// awaitLookup waits until a query of meshkv's resolver from a container prints the text.
+func (h *host) awaitLookup(container, name, text string) {
+	h.t.Helper()
+	h.awaitOutput(text, h.runtime, "exec", container, "/bin/busybox", "nslookup", "-type=a", name, containernet.DNSAddr.String())
+}
+
+func TestNamesBesideTheLAN(t *testing.T) {
+	a, b := newPair(t, containernet.Docker, containernet.Podman)
+	createNetwork("backend", a, b)
+	createNetwork("test", a, b)
+	a.runScript("web", idle, "--network", "backend")
+	a.run("docker", "network", "connect", "test", "web")
+	b.runScript("nas", idle, "--network", "meshkv")
+	b.runScript("outside", idle, "--network", "test", "--network-alias", "cache")
+	b.runScript("database", idle, "--network", "backend")
+	db, lan := b.adopt("database", "backend").addr.String(), "Address: "+gateway.String()
+	a.awaitPing("web", "cache.test", pingReplied)
+	a.awaitLookup("web", "database", db)
+	_, forwarded := a.site.capture("\x08database")
+	a.awaitLookup("web", "database.backend", db)
+	a.awaitLookup("web", "nas", lan)
+	a.awaitLookup("web", "outside.test", lan)
+
+	for _, h := range []*host{a, b} { // on the engine's default network
+		h.runScript("plain", idle)
+		h.awaitLookup("plain", "nas", lan)
+		h.awaitLookup("plain", "nas.service.consul", "NXDOMAIN")
+	}
+
+	a.agent.stop(syscall.SIGKILL)
+	a.daemon.stop(syscall.SIGTERM)
+	a.startDaemon()
+	a.awaitLookup("web", "database", db)
+	a.awaitPing("web", "nas.service.consul", "PING")
+	a.startAgent()
+	b.run("podman", "stop", "database")
+	a.awaitLookup("web", "database", "NXDOMAIN")
+	a.daemon.stop(syscall.SIGTERM)
+	a.startDaemon()
+	a.awaitLookup("web", "database", "NXDOMAIN")
+	a.awaitLookup("web", "database.backend", "NXDOMAIN")
+	if n := forwarded.Load(); n > 0 {
+		t.Errorf("%d packets on the switch contain a name of the network", n)
+	}
+}
+
+func TestNoQueryLeavesAtBoot(t *testing.T) {
+	other, h := newPair(t, containernet.CNI, containernet.CNI)
+	createNetwork("shop", other, h)
+	h.powerOff()
+	h.boot()
+	h.run("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
+	containers := []*container{h.endpoint(), h.endpointOn("shop")}
+	for i, script := range []string{"true", "meshkv net guard; ip rule add pref 50 lookup main", "ip rule del pref 50; nft flush ruleset"} {
+		h.run("sh", "-ec", script)
+		name := fmt.Sprint("secret", i)
+		_, leaked := h.site.capture(name)
+		for _, c := range containers {
+			h.in(c.ns).try("timeout", "1", "busybox", "nslookup", name, containernet.DNSAddr.String()) // nothing answers
+		}
+		if n := leaked.Load(); n > 0 != (i == 0) {
+			t.Errorf("after %q, %d queries have left the host", script, n)
+		}
+	}
+}
