@@ -141,7 +141,7 @@ const networkSpec = {
 function Networks({ hosts }) {
   const { names, containers, error } = useNetworks()
   if (!names) return html`<${Alert} value=${error} />`
-  const bound = hosts.flatMap((h) => h.networks)
+  const bound = hosts.flatMap((h) => h.networks.map((n) => ({ ...n, ready: n.ready && (isAlive(h.name) || !names.includes(n.name)) })))
   const networks = [...new Set([...names, ...bound.map((b) => b.name)])].map((name) => ({
     name, removed: !names.includes(name), hosts: hosts.length, ready: bound.filter((b) => b.name === name && b.ready).length,
     containers: containers && containers.filter((i) => (i.service.meta?.network ?? sharedNetwork) === name),
