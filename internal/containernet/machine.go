@@ -20,7 +20,7 @@ type Kernel interface {
 	// accepts an address that NAT maps to this host. It is safe for concurrent use.
 	Underlay(nameOrAddr string, mapped bool) (Interface, error)
 	// CheckRange returns an error if r, as the shared range, overlaps a route that the network did
-	// not create, or would cut off a name server or a connection. It is safe for concurrent use.
+	// not create. It is safe for concurrent use.
 	CheckRange(r netip.Prefix) error
 	// Uses lists the routes of all tables, the name servers and the peers of open connections,
 	// except for those of the network itself. It is safe for concurrent use.

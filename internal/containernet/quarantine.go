@@ -2,6 +2,7 @@ package containernet
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net/netip"
 	"path/filepath"
@@ -19,6 +20,9 @@ const (
 	publishedFormat = 1
 	// quarantineGrace is the time for corrected names to reach the other hosts and their proxies.
 	quarantineGrace = 3 * time.Second
+	// maxQuarantine keeps containers reachable on a host whose agent stays down. By then, the other
+	// hosts consider that agent failed, and prefer the replicas elsewhere.
+	maxQuarantine = 30 * time.Second
 	// firstListTimeout is how long the start of the daemon waits for the runtime's containers.
 	firstListTimeout = 2 * time.Second
 )
@@ -103,12 +107,15 @@ func (d *daemon) startQuarantine(ctx context.Context) {
 	d.quarantine.set(published.Names)
 	d.quarantine.release(containers)
 	if addrs := d.quarantine.addresses(); len(addrs) > 0 {
-		d.Logger.Info("closing addresses to other hosts until the agent has published their new names", "addrs", addrs)
+		d.Logger.Info("closing addresses to other hosts until the agent has published their new names", "addrs", addrs, "at_most", maxQuarantine)
 	}
 }
 
-// endQuarantine waits until the names are published, and the agent has synced with its peers.
+// endQuarantine waits until the names are published, and the agent has synced with its peers,
+// for at most maxQuarantine.
 func (d *daemon) endQuarantine(ctx context.Context, published <-chan struct{}) {
+	ctx, cancel := context.WithTimeout(ctx, maxQuarantine)
+	defer cancel()
 	select {
 	case <-published:
 	case <-ctx.Done():
@@ -120,7 +127,7 @@ func (d *daemon) endQuarantine(ctx context.Context, published <-chan struct{}) {
 		_, err := d.Catalog.Instances(ctx, &client.ServiceQuery{Node: d.self().Name})
 		return err
 	})
-	if wait.Sleep(ctx, quarantineGrace) == nil {
+	if wait.Sleep(ctx, quarantineGrace) == nil || errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		d.quarantine.set(nil)
 		wait.Notify(d.isolation)
 		wait.Notify(d.askers.listing) // which leads to savePublished

@@ -49,6 +49,8 @@ func TestSwappedAddressesAreQuarantined(t *testing.T) {
 		}
 		b.runDaemon()
 		expect(admin.Addr, site.Addr)
+		expect() // although the agent is still down
+		b.kill()
 		b.run()
 		a.awaitName("site", site.Addr)
 		expect()

@@ -77,7 +77,7 @@ func (linux) Uses() ([]containernet.Use, error) {
 	return append(routes, peers...), errors.Join(err, peersErr)
 }
 
-func (k linux) CheckRange(r netip.Prefix) error {
+func (linux) CheckRange(r netip.Prefix) error {
 	routes, err := foreignRoutes(func(r netlink.Route) bool { return r.Table == unix.RT_TABLE_MAIN })
 	if err != nil {
 		return err
@@ -88,17 +88,7 @@ func (k linux) CheckRange(r netip.Prefix) error {
 				client.ErrConflict, r, strings.TrimPrefix(u.What, "the "))
 		}
 	}
-	peers, err := remoteUses()
-	for _, u := range peers {
-		if !u.Prefix.Overlaps(r) {
-			continue
-		}
-		// A more specific route stays in effect, and on a host of the network, the address may be a container's.
-		if route, _ := k.Route(u.Prefix.Addr()); route.Device != "" && !isOwnDevice(route.Device) && route.Prefix.Bits() <= r.Bits() {
-			return fmt.Errorf("%w: the range %v overlaps %s of this host; choose another range with 'meshkv net init'", client.ErrConflict, r, u.What)
-		}
-	}
-	return err
+	return nil
 }
 
 // remoteUses returns the name servers, and the peers of the open connections.
