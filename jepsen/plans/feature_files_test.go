@@ -28,6 +28,7 @@ const (
 	filesFeature = "files"
 	filesAddress = configSpace + "/site"
 	siteFile     = "site.conf"
+	siteLink     = "site.link" // leads to siteFile
 
 	// Both services are the server that reads siteFile. They differ in the interval of their check.
 	siteService, rarelyCheckedService = "site", "site-rare"
@@ -52,7 +53,10 @@ func (r *faultRun) pushes() *feature {
 func (r *faultRun) sourceDir(contents string) string {
 	dir := filepath.Join(r.dir, contents)
 	r.writeFile(filepath.Join(dir, siteFile), contents)
-	if err := os.Chmod(filepath.Join(dir, siteFile), 0o644); err != nil { // whatever the umask
+	if err := os.Chmod(filepath.Join(dir, siteFile), 0o600); err != nil {
+		r.t.Error(err)
+	}
+	if err := os.Symlink(siteFile, filepath.Join(dir, siteLink)); err != nil && !errors.Is(err, fs.ErrExist) {
 		r.t.Error(err)
 	}
 	return dir
@@ -68,7 +72,11 @@ func readSite(dir string) (string, error) {
 
 // superviseSync starts every other host with --copy, and changes a host over on request.
 func (r *faultRun) superviseSync(ctx context.Context, h *host) {
-	for copies := h.node.number%2 == 0; ctx.Err() == nil; copies = !copies {
+	copies := h.node.number%2 == 0
+	if err := os.Mkdir(h.dir, 0o700); err == nil && copies { // the mode permits a change to links
+		r.writeFile(filepath.Join(h.dir, siteLink), "to be adopted")
+	}
+	for ; ctx.Err() == nil; copies = !copies {
 		running, stop := context.WithCancel(ctx)
 		var process sync.WaitGroup
 		process.Go(func() { r.syncFiles(running, h, copies) })
@@ -102,6 +110,12 @@ func (r *faultRun) auditFiles(ctx context.Context) error {
 			return err
 		}
 		report := snap.Hosts[i].Report
+		if report.Copy && report.Live != "" {
+			target, _ := os.Readlink(filepath.Join(r.hosts[n].dir, siteLink))
+			if info, err := os.Lstat(filepath.Join(r.hosts[n].dir, siteFile)); err != nil || info.Mode() != 0o600 || target != siteFile {
+				return wrongValue{fmt.Errorf("%s lacks the private file or its link: %v, %q", n, err, target)}
+			}
+		}
 		live, retained := snap.Pushes.Find(report.Live)
 		if report.Modified > 0 || (report.Live == "") != (text == operator.Absent) || retained && !slices.Equal(live.Index, siteIndex(text)) {
 			return wrongValue{fmt.Errorf("%s has %q, but reports %+v", n, text, report)}
@@ -113,11 +127,17 @@ func (r *faultRun) auditFiles(ctx context.Context) error {
 // siteIndex returns the index of a push of sourceDir.
 func siteIndex(contents string) []plan.Hash {
 	chunks := make(plan.Chunks)
-	return chunks.Add(plan.Index{Files: []plan.File{{Path: siteFile, Mode: 0o644, Chunks: chunks.Add([]byte(contents))}}}.Encode())
+	data := chunks.Add([]byte(contents))
+	return chunks.Add(plan.Index{Files: []plan.File{{Path: siteFile, Mode: 0o600, Chunks: data}, {Path: siteLink, Mode: 0o600, Chunks: data, Link: siteFile}}}.Encode())
 }
 
-// checkStopped checks that a bad push has not passed its first stage.
-func (r *faultRun) checkStopped(res result, contents string) {
+// pushBad checks that a bad push does not pass its first stage. Without a fault, a host must have rejected it.
+func (r *faultRun) pushBad(at *managedNode, args []string, contents string) {
+	disturbed := r.disturbed(time.Now())
+	res := r.run(at, args...)
+	if !disturbed && len(r.nodes) > 1 && !strings.Contains(res.stderr, "it failed on") {
+		r.failf(operator.OutOfScope, "files: no host has rejected the bad push %s: %s", contents, res.stderr)
+	}
 	var reached []string
 	for n, h := range r.hosts {
 		if _, ok := h.loaded.Load(contents); ok {
@@ -204,7 +224,7 @@ func (r *faultRun) push(s operator.Step) (skipped string) {
 		r.succeed(at, args...)
 		r.recordWrite(w)
 	} else if s.Has(operator.Staged) {
-		r.checkStopped(r.run(at, args...), w.value)
+		r.pushBad(at, args, w.value)
 	} else {
 		r.run(at, args...)
 	}
