@@ -65,7 +65,7 @@ func TestFilesAcrossVersions(t *testing.T) {
 			must(t, c.Start(t.Context()))
 			cmd := exec.CommandContext(t.Context(), "/bin/sh", "-exc", filesScript)
 			cmd.Dir = t.TempDir()
-			cmd.Env = append(os.Environ(), "OLD="+before, "NEW="+now, "MESHKV_ADDR="+c.Agents[0].Addr(), "MESHKV_STATE_DIR="+cmd.Dir+"/state")
+			cmd.Env = append(os.Environ(), "OLD="+before, "NEW="+now, "MESHKV_ADDR="+c.Agents[0].Addr(), "MESHKV_COPY_STATE="+cmd.Dir+"/state")
 			if out, err := cmd.CombinedOutput(); err != nil {
 				t.Fatalf("%v:\n%s", err, out)
 			}

@@ -50,7 +50,7 @@ func (b filesBed) write(name, text string, mode os.FileMode) {
 
 const (
 	pushSite = "files push $TOP/src deploy/site"
-	syncSite = "files sync deploy/site $TOP/host/live --copy --state-dir $TOP/host/state"
+	syncSite = "files sync deploy/site $TOP/host/live --copy --copy-state $TOP/host/state"
 )
 
 func TestFilesInScripts(t *testing.T) {
@@ -72,6 +72,10 @@ func TestFilesInScripts(t *testing.T) {
 		b.write("host/live/.env/own", "", 0o644)
 		b.expect(pushSite, codeOK)
 		b.expect(syncSite+" --once", codeError, ".env is a directory")
+		other := b.command(b.args("files sync deploy/site $TOP/third")...).start()
+		nodetest.Settle(time.Second)
+		b.expect("files status deploy/site", codeOK, "host-1+third", ".env is a directory")
+		other.interrupt()
 		defer b.command(b.args(syncSite)...).start().interrupt()
 		nodetest.Settle(time.Second)
 		b.expect(pushSite+" --if-changed", codeError, "failed on host-1")
@@ -97,7 +101,6 @@ func TestFilesDiffHidesPrivateFiles(t *testing.T) {
 
 func TestFilesErase(t *testing.T) {
 	runFilesBed(t, func(t *testing.T, b filesBed) {
-		b.write("host/live/.env", "hunter0", 0o600)
 		defer b.command(b.args(syncSite)...).start().interrupt()
 		defer b.command(b.args("files sync deploy/site $TOP/host/links --host links")...).start().interrupt()
 		nodetest.Settle(10 * time.Second)
@@ -127,6 +130,9 @@ func TestFilesErase(t *testing.T) {
 		if n := readable(); n != 0 {
 			t.Errorf("the history still has %d versions", n)
 		}
+		b.expect("keyspace set deploy --history 0", codeOK)
+		b.expect(pushSite, codeOK)
+		b.expect("files erase deploy/site .env", codeOK, "removing .env")
 		err := filepath.WalkDir(b.top+"/host", func(name string, _ fs.DirEntry, err error) error {
 			if data, _ := os.ReadFile(name); bytes.Contains(data, []byte("hunter")) {
 				t.Errorf("%s has %s", name, data)

@@ -28,7 +28,7 @@ func filesPruneCommand(a *app) *cobra.Command {
 		Use:   "prune KS/NAME",
 		Short: "Delete old pushes to free memory",
 		Long: "Delete the old pushes of a directory from the memory of every node. The current push stays, as do staged pushes and\n" +
-			"those that a host runs. No rollback can return to a deleted push.\n\n-o json prints the fields pushes and bytes.",
+			"those that a host runs or that a recent erasure has made. No rollback can return to a deleted push.\n\n-o json prints the fields pushes and bytes.",
 		Example: "  meshkv files prune deploy/geoip --keep 2",
 		Args:    exactArgs("KS/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {

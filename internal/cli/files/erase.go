@@ -35,6 +35,7 @@ type erasure struct {
 	path   string
 	opts   PublishOptions
 	Erased
+	unsearched error // why the history was not searched
 
 	rest   map[string]plan.Index // by the ID of each retained push that has the path: its other files
 	doomed map[plan.Hash]bool    // the chunks of the path
@@ -68,7 +69,7 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 	if err != nil {
 		return e.Erased, fmt.Errorf("%s is only partly erased: %w; repeat the command", path, err)
 	}
-	return e.Erased, nil
+	return e.Erased, e.unsearched
 }
 
 func (e *erasure) eraseChunks(ctx context.Context, onlyStored bool) error {
@@ -100,8 +101,11 @@ func (e *erasure) search(ctx context.Context, pushes plan.History) error {
 			return err
 		}
 	}
-	if err := e.searchHistory(ctx); err != nil {
-		e.opts.Progress(fmt.Sprintf("warning: cannot search the keyspace's history for deleted pushes: %v; if it has a history, 'meshkv keyspace set %s --history 0' erases all of it", err, e.addr.Keyspace))
+	if err := e.searchHistory(ctx); err != nil && !e.historyIsOff(ctx) {
+		e.unsearched = unavailablef("deleted pushes may still have %s, because the keyspace's history cannot be searched: %v; repeat the command, or erase the whole history with 'meshkv keyspace set %s --history 0'", e.path, err, e.addr.Keyspace)
+	}
+	if len(e.rest)+len(e.doomed) == 0 && e.unsearched != nil {
+		return e.unsearched
 	}
 	if len(e.rest)+len(e.doomed) == 0 {
 		return &usererr.Error{Text: fmt.Sprintf("no push of %s has that path; give it relative to the pushed directory", e.addr), Cause: client.ErrNotFound}
@@ -166,6 +170,13 @@ func (e *erasure) searchHistory(ctx context.Context) (failure error) {
 	}
 }
 
+func (e *erasure) historyIsOff(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, e.timeout)
+	defer cancel()
+	info, err := e.ks.Info(ctx)
+	return err == nil && info.Settings.HistoryRetention() == 0
+}
+
 func (e *erasure) searchDeleted(ctx context.Context, key string, when client.Moment) error {
 	record, err := e.readPast(ctx, key, when)
 	if err != nil {
@@ -214,6 +225,14 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	draft, err := e.Prepare(ctx, content, DraftOptions{})
 	if err != nil {
 		return err
+	}
+	for _, p := range draft.snap.Pushes {
+		if _, searched := pushes.Find(p.ID); !searched {
+			return &usererr.Error{Text: fmt.Sprintf("push %s has arrived meanwhile; repeat the command", p.ID), Cause: client.ErrConflict}
+		}
+	}
+	for _, c := range draft.Changes {
+		e.opts.Progress("removing " + c.Path)
 	}
 	draft.record.Erased = e.path
 	result, err := e.Publish(ctx, draft, e.opts)

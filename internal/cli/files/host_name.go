@@ -62,16 +62,16 @@ func (c *connection) claimName(ctx context.Context, r plan.Report) error {
 	return fmt.Errorf("another sync reports as %s; give each directory its own name with --host", c.host)
 }
 
-// holder returns the identity that has the wanted name. Runs with --once have no holds, so among them the report decides.
+// holder returns the identity that has the wanted name. Runs with --once have no holds, so for them the report decides.
 func (c *connection) holder(ctx context.Context, own plan.Report) (string, error) {
 	e, err := c.get(ctx, c.addr.onlineKey(c.wanted))
-	if !own.Once || !errors.Is(err, client.ErrNotFound) {
+	if !errors.Is(err, client.ErrNotFound) {
 		return string(e.Value), err
 	}
 	if e, err = c.get(ctx, c.addr.reportKey(c.wanted)); err != nil {
 		return "", err
 	}
-	if r, err := plan.DecodeReport(e.Value); err == nil && r.Node == own.Node {
+	if r, err := plan.DecodeReport(e.Value); err == nil && r.Node == own.Node && (r.Once || own.Once) {
 		return c.machine + r.Dir, nil
 	}
 	return "", client.ErrNotFound

@@ -82,7 +82,7 @@ type tutorialHost struct {
 
 func newWebHost(t *testing.T, agent *agents.Agent, nginx string) *tutorialHost {
 	h := &tutorialHost{t: t, agent: agent, dir: t.TempDir()}
-	h.env = []string{"PATH=" + h.dir + "/bin:" + os.Getenv("PATH"), "MESHKV_ADDR=" + agent.Addr(), "MESHKV_STATE_DIR=" + h.dir + "/state"}
+	h.env = []string{"PATH=" + h.dir + "/bin:" + os.Getenv("PATH"), "MESHKV_ADDR=" + agent.Addr(), "MESHKV_COPY_STATE=" + h.dir + "/state"}
 	addrs, err := freeport.Addrs(1)
 	must(t, err)
 	h.local = strings.NewReplacer("/etc/", h.dir+"/etc/", "10.0.0.1N:8080", addrs[0])

@@ -93,7 +93,7 @@ func (s *site) start(args ...string) *agents.Daemon {
 // sync starts "files sync --copy" behind a wrapper command, which may be empty.
 func (s *site) sync(wrapper, host, dir string, flags ...string) *agents.Daemon {
 	d := s.start(slices.Concat(strings.Fields(wrapper), []string{
-		s.agent.Binary, "files", "sync", "deploy/site", dir, "--copy", "--host", host, "--state-dir", s.dir + "/state", "--addr", s.agent.Addr(),
+		s.agent.Binary, "files", "sync", "deploy/site", dir, "--copy", "--host", host, "--copy-state", s.dir + "/state", "--addr", s.agent.Addr(),
 	}, flags)...)
 	s.await(`"host":"`+host+`","push":"","state":"ok"`, func() (string, error) {
 		return s.agent.Run(s.t.Context(), "files", "status", "deploy/site", "-o", "json")

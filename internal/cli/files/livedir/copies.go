@@ -8,7 +8,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
@@ -32,7 +31,7 @@ type copies struct {
 // storeLocation returns the path of a directory's store below stateDir.
 func storeLocation(dir, stateDir string) (string, error) {
 	if stateDir == "" {
-		return "", errors.New("this user has no home directory for the state; pass --state-dir")
+		return "", errors.New("this user has no home directory for the state; pass --copy-state")
 	}
 	resolved, err := filepath.EvalSymlinks(dir)
 	if err != nil {
@@ -43,7 +42,7 @@ func storeLocation(dir, stateDir string) (string, error) {
 		return "", err
 	}
 	if _, inside := pathInside(resolved, location); inside {
-		return "", fmt.Errorf("the state directory %s is inside the synced one; choose another with --state-dir", stateDir)
+		return "", fmt.Errorf("the state directory %s is inside the synced one; choose another with --copy-state", stateDir)
 	}
 	return location, nil
 }
@@ -55,7 +54,7 @@ func openCopies(dir *os.Root, source string, o *Options) (*copies, error) {
 	}
 	root, err := openPrivate(location)
 	if err != nil {
-		return nil, fmt.Errorf("open the state directory: %w; choose another with --state-dir", err)
+		return nil, fmt.Errorf("open the state directory: %w; choose another with --copy-state", err)
 	}
 	c := &copies{store: &store{dir: dir, root: root, location: location, perm: 0o700, opts: o}, ledger: newLedger()}
 	if err := c.load(source); err != nil {
@@ -113,7 +112,7 @@ func (c *copies) close() {
 
 func (c *copies) current() string { return c.ledger.Current }
 
-func (c *copies) adopted() bool { return len(c.ledger.Originals) > 0 }
+func (c *copies) adopted() bool { return c.ledger.Adopted }
 
 func (c *copies) saveLedger() error { return c.replaceJSON(ledgerPath, c.ledger) }
 
@@ -231,19 +230,10 @@ func (c *copies) save(from *os.Root, name string, e entry, saved string) error {
 	)
 }
 
-// eraseSaved also deletes the originals that equaled the pushed file. Any other is the host's own data.
+// eraseSaved keeps the originals, which are the host's own data, and makes the next switch restore them.
 func (c *copies) eraseSaved(top string, spared func(id string) bool) error {
 	if i, known := slices.BinarySearch(c.erased, top); !known {
 		c.erased = slices.Insert(c.erased, i, top)
-	}
-	for saved, equaled := range c.ledger.Originals {
-		id, name, _ := strings.Cut(strings.TrimPrefix(saved, originalsPath+"/"), "/")
-		if !equaled || spared(id) || !plan.Within(name, top) {
-			continue
-		}
-		if err := c.root.RemoveAll(saved); err != nil {
-			return err
-		}
 	}
 	return c.store.eraseSaved(top, spared)
 }

@@ -264,6 +264,8 @@ func TestModes(t *testing.T) {
 		"new":                         {"", "640", "", "640"},
 		"a new key from a checkout":   {"", "644", key, "600"},
 		"private before its adoption": {"600", "600 644", "", "600"},
+		"a key for a placeholder":     {"644", "644", key, "600"},
+		"closed to the group":         {"600", "640", "", "600"},
 		"narrowed":                    {"644", "600", "", "600"},
 		"opened by the pusher":        {"", "600 644", "", "644"},
 		"restricted by the host":      {"600", "644 644", "", "600"},
@@ -306,7 +308,7 @@ func TestRollbackRestoresAnAdoptedFileButRemovalDoesNot(t *testing.T) {
 func TestCopiesRefuse(t *testing.T) {
 	b := newBed(t, nil)
 	must(t, errors.Join(b.start(true), b.apply("a", picture{"key": "600 secret"})))
-	for stateDir, want := range map[string]string{t.TempDir(): "another process", b.dir + "/state": "inside", "": "--state-dir"} {
+	for stateDir, want := range map[string]string{t.TempDir(): "another process", b.dir + "/state": "inside", "": "--copy-state"} {
 		_, err := Open(b.dir, "ks/name", Options{Copy: true, StateDir: stateDir})
 		wantError(t, err, want)
 	}
@@ -322,9 +324,19 @@ func TestPushWithoutModesBringsBackAPrivateFile(t *testing.T) {
 }
 
 func TestErasureRestoresTheHostsOwnFile(t *testing.T) {
-	host, rest := picture{"x": "600 original"}, picture{"y": "644 1"}
+	host, rest := picture{"x": "600 secret"}, picture{"y": "644 1"}
 	b := newBed(t, host)
 	must(t, errors.Join(b.start(true), b.apply("a", picture{"x": "600 secret"})))
 	must(t, errors.Join(b.Erase("x", func(string) bool { return false }), b.apply("b", rest)))
 	b.want(host, rest)
+}
+
+func TestRestrictionsOfTheHostOutlastPushes(t *testing.T) {
+	b := newBed(t, picture{"adopted": "600 0"})
+	open := picture{"adopted": "644 1", "later": "644 1"}
+	must(t, errors.Join(b.start(true), b.apply("a", open), os.Chmod(b.dir+"/later", 0o600)))
+	must(t, errors.Join(b.apply("b", picture{"later": "600 2"}), b.start(true), b.apply("c", open)))
+	b.want(picture{"adopted": "600 1", "later": "600 1"})
+	must(t, errors.Join(os.Chmod(b.dir+"/later", 0o644), b.apply("d", picture{"later": "644 3"})))
+	b.want(picture{"later": "644 3"})
 }

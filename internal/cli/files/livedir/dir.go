@@ -203,7 +203,7 @@ func (d *Dir) Modified() (names []string, err error) {
 // Adopted reports whether a push has ever replaced a file of the host.
 func (d *Dir) Adopted() bool { return d.layout.adopted() }
 
-// Erase deletes the saved files within a path that may have pushed contents, except for those that
+// Erase deletes the saved edits within a path, except for those that
 // were saved under a push that is spared.
 func (d *Dir) Erase(top string, spared func(id string) bool) error {
 	return d.layout.eraseSaved(top, spared)

@@ -55,6 +55,9 @@ func (e entry) isLeaf() bool { return e.Kind == regular || e.Kind == symlink }
 
 func (e entry) private() bool { return (e.Kind == regular || e.Kind == directory) && e.Mode&0o004 == 0 }
 
+// ceiling returns the widest mode that lets no more users read or write than that of e.
+func (e entry) ceiling() fs.FileMode { return e.Mode.Perm() | e.Mode&0o044>>2 | 0o700 }
+
 // inspect describes the entry at a path, without following a link there.
 func inspect(root *os.Root, name string) entry {
 	var e entry

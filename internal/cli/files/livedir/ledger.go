@@ -1,6 +1,7 @@
 package livedir
 
 import (
+	"cmp"
 	"crypto/rand"
 	"io/fs"
 	"maps"
@@ -33,8 +34,9 @@ type ledger struct {
 	HostDirs map[string]fs.FileMode `json:"host_dirs"`
 	// Versions lists what the directory has held: first no push, and then the most recent one last.
 	Versions []version `json:"versions"`
-	// Originals maps each saved original's path in the store to whether it equaled the pushed file.
-	Originals map[string]bool `json:"originals"`
+	Adopted  bool      `json:"adopted,omitempty"` // a push has replaced a file of the host
+	// Limits has the most that a push may grant at each path that the host has made private.
+	Limits map[string]fs.FileMode `json:"limits"`
 	// Private has the last mode of each private path, in case a push without modes brings the path back.
 	Private map[string]fs.FileMode `json:"private"`
 }
@@ -51,7 +53,7 @@ func versionOf(index plan.Index) plan.Hash { return plan.Sum(index.Encode()) }
 func newLedger() ledger {
 	return ledger{
 		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
-		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Originals: make(map[string]bool),
+		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Limits: make(map[string]fs.FileMode),
 		Private:  make(map[string]fs.FileMode),
 		Versions: []version{{versionOf(plan.Index{}), make(manifest)}},
 	}
@@ -64,6 +66,19 @@ func (l *ledger) own(name string, e entry) {
 	if !slices.Contains(l.Owned[name], e.fingerprint()) {
 		l.Owned[name] = append(l.Owned[name], e.fingerprint())
 	}
+}
+
+// noteHostMode records that the host has chosen the mode of e.
+func (l *ledger) noteHostMode(name string, e entry) {
+	delete(l.Limits, name)
+	if e.private() {
+		l.Limits[name] = e.ceiling()
+	}
+}
+
+// limit removes from a mode what the host has denied at a path.
+func (l *ledger) limit(name string, mode fs.FileMode) fs.FileMode {
+	return mode & cmp.Or(l.Limits[name], fs.ModePerm)
 }
 
 func (l *ledger) displaced(index plan.Hash) manifest {

@@ -100,9 +100,9 @@ func (r resolver) dir(name string, pushed plan.Mode) entry {
 	switch {
 	case e.Kind != directory:
 		e = r.newEntry(name, directory)
-		e.Mode |= cmp.Or(perm, r.ledger.Private[name], 0o755&r.allowed) | 0o700
+		e.Mode |= r.ledger.limit(name, cmp.Or(perm, r.ledger.Private[name], 0o755&r.allowed)) | 0o700
 	case pushed != 0 && pushed != previous.Pushed && previous.Pushed.Private():
-		e.Mode = e.Mode&^0o077 | cmp.Or(r.ledger.HostDirs[name], perm)&0o077
+		e.Mode = e.Mode&^0o077 | r.ledger.limit(name, cmp.Or(r.ledger.HostDirs[name], perm))&0o077
 	}
 	if pushed.Private() {
 		e.Mode &^= 0o077 &^ perm
@@ -111,32 +111,38 @@ func (r resolver) dir(name string, pushed plan.Mode) entry {
 	return e
 }
 
-// file gives a file the owner of the one that it replaces, and the pushed mode. It does not make a
-// file world-readable that the host has made private, or that holds a private key.
+// file gives a file the owner of the one that it replaces, and the pushed mode as far as the host allows it.
 func (r resolver) file(f plan.File, isKey bool) entry {
 	e := r.replaced(f.Path)
 	if e.Kind != regular {
 		e = r.newEntry(f.Path, regular)
-		e.Mode = cmp.Or(fs.FileMode(f.Mode), r.ledger.Private[f.Path], 0o644&r.allowed)
-		if isKey && !e.private() {
-			e.Mode = 0o600
-		}
+		e.Mode = cmp.Or(r.ledger.Private[f.Path], 0o644&r.allowed)
+	} else if e.Mode != r.previous[f.Path].Mode {
+		r.ledger.noteHostMode(f.Path, e)
 	}
-	hostRestricts := !r.previous[f.Path].Pushed.Private() || r.ledger.Versions[0].Displaced[f.Path].private()
-	readable := e.Mode & 0o444
+	mode := cmp.Or(fs.FileMode(f.Mode), e.Mode&0o666)
+	if f.Mode == 0 && f.Executable {
+		mode |= mode & 0o444 >> 2
+	}
 	switch {
-	case f.Mode == 0 && f.Executable:
-		e.Mode = e.Mode&0o666 | readable>>2
-	case f.Mode == 0:
-		e.Mode &= 0o666
-	case e.private() && !f.Mode.Private() && (isKey || hostRestricts):
-		e.Mode = fs.FileMode(f.Mode) & (e.Mode | readable>>2 | 0o700)
-	default:
-		e.Mode = fs.FileMode(f.Mode)
+	case !isKey || mode&0o004 == 0:
+	case e.private():
+		mode &= e.ceiling()
+	case !r.hasKey(f.Path): // only the host can make a key world-readable
+		mode &= 0o700
 	}
-	e.Mode |= 0o400 // sync must be able to hash the file
+	e.Mode = r.ledger.limit(f.Path, mode) | 0o400 // sync must be able to hash the file
 	e.Pushed = f.Mode
 	return e
+}
+
+// hasKey reports whether the directory has a regular file with a private key at a path.
+func (r resolver) hasKey(name string) bool {
+	if info, err := r.disk.root.Lstat(name); err != nil || !info.Mode().IsRegular() || info.Size() > plan.MaxFileBytes {
+		return false
+	}
+	data, err := r.disk.root.ReadFile(name)
+	return err == nil && plan.HasPrivateKey(data)
 }
 
 // replaced returns the file whose attributes a pushed file takes over, if there is one.
@@ -170,7 +176,7 @@ func (r resolver) replaced(name string) entry {
 
 // absorb takes over the owners and modes that the host has given to intact entries, unless a mode
 // grants what the push denies.
-func (m manifest) absorb(disk survey) {
+func (m manifest) absorb(disk survey, l *ledger) {
 	for name, e := range m {
 		found, pushed := disk.at(name), fs.FileMode(e.Pushed)
 		if found.fingerprint() != e.fingerprint() {
@@ -178,7 +184,9 @@ func (m manifest) absorb(disk survey) {
 		}
 		e.UID, e.GID, e.Xattrs = found.UID, found.GID, found.Xattrs
 		unrestricted := pushed == 0 || e.Kind == directory && !e.Pushed.Private()
-		if unrestricted || found.Mode&0o077&^pushed == 0 && (found.Mode^e.Mode)&0o100 == 0 {
+		permitted := unrestricted || found.Mode&0o077&^pushed == 0 && (found.Mode^e.Mode)&0o100 == 0
+		if permitted && found.Mode != e.Mode {
+			l.noteHostMode(name, found)
 			e.Mode = found.Mode
 		}
 		m[name] = e

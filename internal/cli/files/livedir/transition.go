@@ -34,7 +34,10 @@ func (c *copies) newTransition(id string) (*transition, error) {
 	}
 	t := &transition{copies: c, id: id, version: versionOf(index), disk: newSurvey(c.dir), blocked: make(map[string]string)}
 	if visible, err := c.manifest(c.current()); err == nil && len(visible) > 0 && !c.ledger.Unsettled {
-		visible.absorb(t.disk)
+		visible.absorb(t.disk, &c.ledger)
+		if err := c.saveLedger(); err != nil {
+			return nil, err
+		}
 		if err := c.replaceJSON(manifestPath(c.current()), visible); err != nil {
 			return nil, err
 		}
@@ -60,7 +63,7 @@ func (t *transition) addDisplaced() {
 	for _, name := range displaced.paths() {
 		e := displaced[name]
 		if _, err := t.root.Lstat(e.Source); e.Kind == regular && errors.Is(err, fs.ErrNotExist) {
-			continue // the original was erased
+			continue // someone has deleted the original
 		}
 		if !t.ledger.owns(name) && t.disk.at(name).Kind != absent && e.Kind != absent {
 			continue // the host has put a newer entry there
@@ -207,7 +210,7 @@ func (t *transition) claim(name string) error {
 		if err := t.save(t.dir, name, found, found.Source); err != nil {
 			return err
 		}
-		t.ledger.Originals[found.Source] = same
+		t.ledger.Adopted = true
 		t.ledger.displace(name, found)
 	case !owned && (found.Kind == directory || t.pushed[name].Kind == absent):
 		t.ledger.displace(name, found)

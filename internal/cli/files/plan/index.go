@@ -286,6 +286,9 @@ func (x Index) Without(top string) (rest, removed Index) {
 	named := slices.DeleteFunc(slices.Clone(x.Files), func(f File) bool { return !Within(f.Path, top) || f.Link != "" })
 	for _, f := range x.Files {
 		isCopy := f.Link != "" && len(f.Chunks) > 0 && slices.ContainsFunc(named, func(g File) bool { return slices.Equal(f.Chunks, g.Chunks) })
+		if target, ok := x.follow(f.Path); ok { // otherwise the link leads through a path that was not pushed
+			isCopy = Within(target, top)
+		}
 		if isCopy || Within(f.Path, top) {
 			removed.Files = append(removed.Files, f)
 		} else {
@@ -294,6 +297,22 @@ func (x Index) Without(top string) (rest, removed Index) {
 	}
 	rest.SetDirModes(x.DirModes)
 	return rest, removed
+}
+
+// follow returns the regular file to which a path leads through the relative links of x.
+func (x Index) follow(name string) (string, bool) {
+	const maxHops = 40
+	for range maxHops {
+		f, found := x.Find(name)
+		for dir := path.Dir(name); !found && dir != "."; dir = path.Dir(dir) {
+			f, found = x.Find(dir)
+		}
+		if !found || f.Link == "" || path.IsAbs(f.Link) {
+			return name, f.Path == name && f.Link == ""
+		}
+		name = path.Join(path.Dir(f.Path), f.Link, name[len(f.Path):])
+	}
+	return "", false
 }
 
 // SetDirModes sets DirModes to those of the given modes that x needs.

@@ -227,7 +227,7 @@ func TestRepeatsDoNotEvictEarlierPushes(t *testing.T) {
 
 func TestSubstitute(t *testing.T) {
 	h := History{{ID: "c", TimeMs: 3, State: Complete, Replaces: "a"}, {ID: "b", TimeMs: 2, State: Complete}, {ID: "a", TimeMs: 1, State: Complete}}
-	works, rejects := Host{Online: true, Report: Report{Live: "c"}}, Host{Online: true, Report: Report{Live: "b", Failed: true}}
+	works, rejects := Host{Online: true, Report: Report{Live: "c"}}, Host{Online: true, Report: Report{Live: "b", Skipped: "c", Failed: true}}
 	for name, c := range map[string]struct {
 		hosts []Host
 		want  string
@@ -244,8 +244,8 @@ func TestSubstitute(t *testing.T) {
 }
 
 func TestHostWithFilesDoesNotTakeWhatARollbackUndoes(t *testing.T) {
-	h := History{{ID: "rollback", TimeMs: 3, State: Complete, Replaces: "bad"}, {ID: "bad", TimeMs: 2, State: Complete}, {ID: "good", TimeMs: 1, State: Complete}}
-	if got, ok := h.Substitute(h[2], []Host{{Online: true, Report: Report{Live: "bad"}}}); ok {
+	h := History{{ID: "rollback", TimeMs: 3, State: Complete, Replaces: "bad"}, {ID: "bad", Index: []Hash{"bad"}, Replaces: "good", TimeMs: 2, State: Complete}, {ID: "good", TimeMs: 1, State: Complete}}
+	if got, ok := h.Substitute(h[2], []Host{{Online: true, Report: Report{Live: "bad", Skipped: "rollback", Failed: true}}}); ok {
 		t.Errorf("got %s", got.ID)
 	}
 }
@@ -265,5 +265,16 @@ func TestUnsafeAttributesAreRejected(t *testing.T) {
 		if err := (Index{Files: []File{f}}).Validate(); err == nil {
 			t.Errorf("accepted %+v", f)
 		}
+	}
+}
+
+func TestWithoutFollowsLinks(t *testing.T) {
+	same := []Hash{"same"}
+	x := Index{Files: []File{
+		{Path: "a/site", Chunks: same}, {Path: "a/site.bak", Chunks: same}, {Path: "dir", Link: "a", LinkOnly: true},
+		{Path: "enabled/old", Link: "../dir/site.bak", Chunks: same}, {Path: "enabled/site", Link: "../a/site", Chunks: same},
+	}}
+	if _, removed := x.Without("a/site.bak"); len(removed.Files) != 2 || removed.Files[1].Path != "enabled/old" {
+		t.Errorf("removed %+v", removed.Files)
 	}
 }

@@ -163,15 +163,23 @@ func (h History) Missed(live Push) History {
 }
 
 // Substitute returns the push for a host on which Current has failed: the one that the other hosts
-// run in its place. If Current works on all others, there is none, because Current may be the fix
-// for the push before it. Only a host without files does not wait for another to reject Current.
+// run in its place. Current may be the fix for that push, so a host that has files takes it only if
+// Current works nowhere, and is no rollback.
 func (h History) Substitute(live Push, hosts []Host) (Push, bool) {
 	current, _ := h.Current()
-	if isLive(current, hosts) || live.ID != "" {
-		hosts = slices.DeleteFunc(slices.Clone(hosts), func(host Host) bool { return !host.Failed || !host.Online })
-		return h.Missed(live).Running(hosts)
+	works := isLive(current, hosts)
+	if live.ID == "" && !works {
+		return h.Missed(live).first(func(p Push) bool { return isLive(p, hosts) || p.ID == current.Replaces })
 	}
-	return h.Missed(live).first(func(p Push) bool { return isLive(p, hosts) || p.ID == current.Replaces })
+	rejecting := slices.DeleteFunc(slices.Clone(hosts), func(host Host) bool {
+		skipped, _ := h.Find(host.Skipped)
+		return !host.Failed || !host.Online || skipped.Compare(current) < 0
+	})
+	p, ok := h.Missed(live).Running(rejecting)
+	if live.ID != "" && (works || h.Restores(current, p)) {
+		return Push{}, false
+	}
+	return p, ok
 }
 
 func isLive(p Push, hosts []Host) bool {

@@ -1,0 +1,82 @@
+//go:build linux || darwin
+
+package files
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// A faultyEraser calls a hook before each erasure, and can fail to read the history.
+type faultyEraser struct {
+	Eraser
+	beforeErase func() error
+	historyErr  error
+}
+
+func (f faultyEraser) Erase(ctx context.Context, keyspace, key string) (client.Erasure, error) {
+	if err := f.beforeErase(); err != nil {
+		return client.Erasure{}, err
+	}
+	return f.Eraser.Erase(ctx, keyspace, key)
+}
+
+func (f faultyEraser) ChangesSince(ctx context.Context, keyspace, prefix string, o client.PastOptions) (client.Past, error) {
+	past, err := f.Eraser.ChangesSince(ctx, keyspace, prefix, o)
+	return past, cmp.Or(f.historyErr, err)
+}
+
+func TestEraseUnderFaults(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		defer func() { h.kill() }()
+		f.push(h.Machine, tree{"a": "1", ".env": "secret"})
+		must(t, os.WriteFile(filepath.Join(h.dir, ".env"), []byte("secret, edited"), 0o644))
+		h.kill()
+		nodetest.Settle(10 * time.Second)
+
+		store, calls := f.store(h.Machine), 0
+		eraser := faultyEraser{Eraser: h.Node, beforeErase: func() error {
+			if calls++; calls == 1 {
+				f.push(h.Machine, tree{"a": "2", ".env": "secret"})
+			} else if calls == 3 {
+				return client.ErrTimeout
+			}
+			return nil
+		}}
+		erase := func() error {
+			nodetest.Settle(time.Second)
+			_, err := store.Erase(t.Context(), eraser, ".env", PublishOptions{Wait: time.Minute, Progress: func(line string) { t.Log(line) }})
+			return err
+		}
+		wantError(t, erase(), "has arrived meanwhile")
+		wantError(t, erase(), "only partly erased")
+		eraser.historyErr = client.ErrTimeout
+		wantError(t, erase(), "cannot be searched")
+		eraser.historyErr = nil
+		must(t, erase())
+
+		f.push(h.Machine, v1)
+		_, err := store.Prune(t.Context(), 1)
+		must(t, err)
+		h.start()
+		nodetest.Settle(time.Minute)
+		f.await(v1, h)
+		_, err = store.getChunk(t.Context(), plan.Sum([]byte("secret")))
+		if state := fmt.Sprint(readTree(h.stateDir)); strings.Contains(state, "secret") || err == nil {
+			t.Errorf("reading the chunk returns %v, and the host has %s", err, state)
+		}
+	})
+}
