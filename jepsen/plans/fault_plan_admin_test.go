@@ -156,3 +156,22 @@ func (r *faultRun) copyRedis(s operator.Step) (skipped string) {
 	}
 	return ""
 }
+
+// deleteUnsearchable deletes the incomplete Raft directories that an erasure has named, as it advises. It reports
+// whether there were any.
+func (r *faultRun) deleteUnsearchable(res result) (deleted bool) {
+	for _, n := range r.nodes {
+		dirs, _ := filepath.Glob(filepath.Join(n.disk().Dir, "strong", "incomplete-*")) // Glob fails only for an invalid pattern
+		for _, dir := range dirs {
+			if !strings.Contains(res.stdout+res.stderr, dir) {
+				continue
+			}
+			r.notef("delete %s", dir)
+			if err := os.RemoveAll(dir); err != nil {
+				r.t.Fatal(err)
+			}
+			deleted = true
+		}
+	}
+	return deleted
+}

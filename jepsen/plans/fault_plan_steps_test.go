@@ -177,7 +177,7 @@ func (r *faultRun) attempt(at *managedNode, args ...string) result {
 		r.awaitRecovery()
 		res = r.runAtServerIfDenied(at, args...)
 	}
-	if res.code != codeOK && r.followError(at, res.stderr) {
+	if res.code != codeOK && (r.deleteUnsearchable(res) || r.followError(at, res.stderr)) {
 		res = r.runAtServerIfDenied(at, args...)
 	}
 	return res

@@ -57,6 +57,7 @@ var fixedPlans = map[string]string{
 	"an import after a move back":          "open servers=1 agents=1 workloads=consul-prefix backup move-prefix import/consul-prefix+exact",
 	"the flags of a moved Consul prefix":   "open servers=1 agents=1 workloads=consul-prefix undo/consul-prefix+overwrite",
 	"a Consul prefix in a new cluster":     "open servers=1 agents=1 workloads=consul-prefix restore",
+	"erasing beside an incomplete log":     "open servers=3 agents=0 workloads=leaders wipe-log:2+kill erase/leaders",
 	"erasing the copy of a Consul prefix":  "open servers=1 agents=0 workloads=consul-prefix remove/consul-prefix erase/consul-prefix",
 	"a stop notice from an old address":    "open servers=1 agents=1 readdress fault/one-way-halves+long",
 	"repairs beside pushes and locks":      "open servers=1 agents=1 workloads=files,redis-locks undo/files restore-keys/redis-locks+overwrite",
