@@ -227,6 +227,11 @@ func (r *faultRun) push(s operator.Step) (skipped string) {
 		r.pushBad(at, args, w.value)
 	} else {
 		r.run(at, args...)
+		if len(r.unverified) > 1 { // a host may have missed the last good push, and then differs until the next one
+			fix := r.newWrite(f, at, staticKey)
+			r.succeed(at, "files", "push", r.sourceDir(fix.value), filesAddress)
+			r.recordWrite(fix)
+		}
 	}
 	if s.Has(operator.Drained) {
 		r.succeed(at, "service", "maintenance", siteService, "off")

@@ -111,6 +111,7 @@ func eraseFile(ctx context.Context, a *app, directory, name string, o files.Publ
 		return fmt.Errorf("the nodes are erasing %s, but their progress is unknown: %w", name, err)
 	}
 	err = a.printDone(doc, doc.Push, fmt.Sprintf("erased %s from %d of the pushes; current push: %s", name, doc.Rewritten, cmp.Or(doc.Push, "none")))
+	err = cmp.Or(err, erased.Unsearched)
 	if err == nil && len(doc.PendingHosts)+len(doc.PendingNodes) > 0 {
 		return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("the erasure is not finished, and continues by itself; pending hosts: %s; pending nodes: %s",
 			cmp.Or(plan.ListNames(doc.PendingHosts), "none"), cmp.Or(plan.ListNames(doc.PendingNodes), "none"))}

@@ -120,7 +120,7 @@ func (s *syncer) revert(ctx context.Context) error {
 
 // reload is not interrupted by a shutdown, which would leave the service's state unknown.
 func (s *syncer) reload(ctx context.Context) error {
-	defer func() { s.health = newHealthWatch() }()
+	defer func() { s.health, s.restored = newHealthWatch(), false }()
 	if s.Reload == nil {
 		return nil
 	}

@@ -72,6 +72,7 @@ func (s *Store) Prepare(ctx context.Context, content *Content, o DraftOptions) (
 	}
 	d.Changes = plan.Changes(d.base, content.index)
 	d.noteOpenModes()
+	d.noteCopyEffects()
 	if err := s.assignHosts(ctx, d); err != nil {
 		return nil, err
 	}
@@ -211,5 +212,18 @@ func (d *Draft) noteOpenModes() {
 	}
 	if len(writable) > 0 {
 		d.Notes = append(d.Notes, "warning: with 'files sync --copy', every user of a host can write to these files; run 'chmod -R o-w' on the source: "+plan.ListNames(writable))
+	}
+}
+
+// noteCopyEffects explains what the list of changes does not show about the hosts with --copy.
+func (d *Draft) noteCopyEffects() {
+	if !slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Copy }) {
+		return
+	}
+	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil }) {
+		d.Notes = append(d.Notes, "a host that had a removed file before sync adopted it keeps the original in its state directory; 'meshkv files erase' puts it back instead")
+	}
+	if len(d.base.Files) > 0 && !d.base.HasModes() && d.content.index.HasModes() {
+		d.Notes = append(d.Notes, "the current push has no modes, so this one may also change the modes and links of files that are not listed")
 	}
 }

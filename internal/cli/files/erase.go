@@ -18,6 +18,7 @@ import (
 type Eraser interface {
 	client.PastReader
 	Erase(ctx context.Context, keyspace, key string) (client.Erasure, error)
+	Erasure(ctx context.Context, keyspace, key string) (client.Erasure, error)
 }
 
 // Erased describes the outcome of [Store.Erase].
@@ -26,6 +27,7 @@ type Erased struct {
 	Rewritten   int      // the number of retained pushes that had the path
 	Keys        []string // the keys whose past values the nodes are now erasing
 	Unreachable []string // the hosts that have not confirmed Push
+	Unsearched  error    // why deleted pushes may still have the path
 }
 
 // An erasure is one run of [Store.Erase].
@@ -35,7 +37,7 @@ type erasure struct {
 	path   string
 	opts   PublishOptions
 	Erased
-	unsearched error // why the history was not searched
+	quoting []string // the keys of records whose command output may quote the path
 
 	rest   map[string]plan.Index // by the ID of each retained push that has the path: its other files
 	doomed map[plan.Hash]bool    // the chunks of the path
@@ -66,10 +68,13 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 	if err == nil {
 		err = e.eraseChunks(ctx, true)
 	}
+	if err == nil {
+		err = e.eraseOutput(ctx)
+	}
 	if err != nil {
 		return e.Erased, fmt.Errorf("%s is only partly erased: %w; repeat the command", path, err)
 	}
-	return e.Erased, e.unsearched
+	return e.Erased, nil
 }
 
 func (e *erasure) eraseChunks(ctx context.Context, onlyStored bool) error {
@@ -87,6 +92,24 @@ func (e *erasure) eraseChunks(ctx context.Context, onlyStored bool) error {
 	return nil
 }
 
+// eraseOutput erases what failed commands have printed, from withdrawn pushes and from all reports.
+func (e *erasure) eraseOutput(ctx context.Context) error {
+	snap, err := e.Snapshot(ctx)
+	for _, h := range snap.reports() {
+		key := e.addr.reportKey(h.Name)
+		e.quoting = append(e.quoting, key)
+		if h.Format != 0 && h.Reason+h.Unhealthy+h.Warning != "" { // a running host writes again what still applies
+			h.Reason, h.Unhealthy, h.Warning = "", "", ""
+			err = errors.Join(err, e.put(ctx, key, h.Encode(), &client.PutOptions{TTL: reportTTL, HideSiblings: true}))
+		}
+	}
+	for i := 0; i < len(e.quoting) && err == nil; i++ {
+		err = e.erasePast(ctx, e.quoting[i])
+	}
+	e.Keys = append(e.Keys, e.quoting...)
+	return err
+}
+
 func (e *erasure) erasePast(ctx context.Context, key string) error {
 	ctx, cancel := context.WithTimeout(ctx, e.timeout)
 	defer cancel()
@@ -102,10 +125,10 @@ func (e *erasure) search(ctx context.Context, pushes plan.History) error {
 		}
 	}
 	if err := e.searchHistory(ctx); err != nil && !e.historyIsOff(ctx) {
-		e.unsearched = unavailablef("deleted pushes may still have %s, because the keyspace's history cannot be searched: %v; repeat the command, or erase the whole history with 'meshkv keyspace set %s --history 0'", e.path, err, e.addr.Keyspace)
+		e.Unsearched = unavailablef("deleted pushes may still have %s, because the keyspace's history cannot be searched: %v; repeat the command, or erase the whole history with 'meshkv keyspace set %s --history 0'", e.path, err, e.addr.Keyspace)
 	}
-	if len(e.rest)+len(e.doomed) == 0 && e.unsearched != nil {
-		return e.unsearched
+	if len(e.rest)+len(e.doomed) == 0 && e.Unsearched != nil {
+		return e.Unsearched
 	}
 	if len(e.rest)+len(e.doomed) == 0 {
 		return &usererr.Error{Text: fmt.Sprintf("no push of %s has that path; give it relative to the pushed directory", e.addr), Cause: client.ErrNotFound}
@@ -180,6 +203,9 @@ func (e *erasure) historyIsOff(ctx context.Context) bool {
 func (e *erasure) searchDeleted(ctx context.Context, key string, when client.Moment) error {
 	record, err := e.readPast(ctx, key, when)
 	if err != nil {
+		if _, unknown := e.eraser.Erasure(ctx, e.addr.Keyspace, key); unknown == nil {
+			return nil // eraseOutput has erased this record
+		}
 		return err
 	}
 	p, err := plan.DecodePush(record)
@@ -191,10 +217,13 @@ func (e *erasure) searchDeleted(ctx context.Context, key string, when client.Mom
 		return err
 	}
 	index, err := plan.DecodeIndex(chunks.Join(p.Index))
-	if err == nil {
-		e.doom(index)
+	if err != nil {
+		return err
 	}
-	return err
+	if rest := e.doom(index); len(rest.Files) < len(index.Files) && p.Reason != "" {
+		e.quoting = append(e.quoting, key)
+	}
+	return nil
 }
 
 func (e *erasure) readPast(ctx context.Context, key string, when client.Moment) ([]byte, error) {
@@ -236,6 +265,10 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	}
 	draft.record.Erased = e.path
 	result, err := e.Publish(ctx, draft, e.opts)
+	if errors.As(err, new(rejectedError)) {
+		err = fmt.Errorf("%w; if the hosts need the path, first push files that work without it", err)
+		return errors.Join(err, e.pushAgain(ctx, current))
+	}
 	e.Push = result.Push.ID
 	for _, h := range draft.snap.Hosts {
 		if !slices.Contains(result.Applied, h.Name) {
@@ -243,6 +276,19 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 		} else if h.Node == "" {
 			e.opts.Progress(h.Name + " runs version 0.5, so check its DIR/.meshkv/edited for saved copies")
 		}
+	}
+	return err
+}
+
+// pushAgain makes the files of p current again, so that new hosts do not meet a rejected push.
+func (e *erasure) pushAgain(ctx context.Context, p plan.Push) error {
+	content, _, err := e.Load(ctx, p.ID)
+	if err != nil {
+		return err
+	}
+	draft, err := e.Prepare(ctx, content, DraftOptions{})
+	if err == nil {
+		_, err = e.Publish(ctx, draft, e.opts)
 	}
 	return err
 }
@@ -280,6 +326,9 @@ func (e *erasure) rewritePushes(ctx context.Context) error {
 func (e *erasure) rewrite(ctx context.Context, p plan.Push, id string) error {
 	e.Rewritten++
 	oldKey := e.addr.pushKey(p.ID)
+	if p.Reason != "" {
+		p.Reason, e.quoting = "erased", append(e.quoting, oldKey)
+	}
 	content, err := e.contentOf(ctx, e.rest[p.ID])
 	if errors.Is(err, errMissingChunk) || len(e.rest[p.ID].Files) == 0 {
 		return e.delete(ctx, oldKey)

@@ -58,8 +58,8 @@ func TestEraseUnderFaults(t *testing.T) {
 		}}
 		erase := func() error {
 			nodetest.Settle(time.Second)
-			_, err := store.Erase(t.Context(), eraser, ".env", PublishOptions{Wait: time.Minute, Progress: func(line string) { t.Log(line) }})
-			return err
+			erased, err := store.Erase(t.Context(), eraser, ".env", PublishOptions{Wait: time.Minute, Progress: func(line string) { t.Log(line) }})
+			return cmp.Or(err, erased.Unsearched)
 		}
 		wantError(t, erase(), "has arrived meanwhile")
 		wantError(t, erase(), "only partly erased")
@@ -78,5 +78,48 @@ func TestEraseUnderFaults(t *testing.T) {
 		if state := fmt.Sprint(readTree(h.stateDir)); strings.Contains(state, "secret") || err == nil {
 			t.Errorf("reading the chunk returns %v, and the host has %s", err, state)
 		}
+	})
+}
+
+func TestEraseCoversOutputAndReplacesAFailedPush(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1})}
+		f.addHosts(f.agents...)
+		h, store := f.hosts[0], f.store(f.agents[0])
+		defer h.kill()
+		nodetest.Settle(10 * time.Second)
+		first := f.push(h.Machine, v1)
+		bad := f.startPush(h.Machine, tree{"a": "1", "verdict": "fail check"}, "100%", pushOptions{})
+		wantError(t, bad.wait(), "syntax error")
+		nodetest.Settle(time.Second)
+		then := client.Moment{At: time.Now()}
+		quotes := func() int {
+			nodetest.Settle(20 * time.Second)
+			snap, err := store.Snapshot(t.Context())
+			must(t, err)
+			text := fmt.Sprint(snap)
+			for _, key := range []string{site.pushKey(bad.Push.ID), site.reportKey("a1")} {
+				if past, _ := h.Node.GetAt(t.Context(), site.Keyspace, key, then); past.Entry != nil {
+					text += string(past.Entry.Value)
+				}
+			}
+			return strings.Count(text, "syntax error")
+		}
+		erase := func(name string) error {
+			erased, err := store.Erase(t.Context(), h.Node, name, PublishOptions{Wait: time.Minute, Progress: func(line string) { t.Log(line) }})
+			return cmp.Or(err, erased.Unsearched)
+		}
+		before := quotes()
+		h.failReload.Store(true)
+		wantError(t, erase("verdict"), "first push files that work")
+		snap, err := store.Snapshot(t.Context())
+		if current, _ := snap.Pushes.Current(); err != nil || current.Erased != "" || current.Contents() != first.Push.Contents() {
+			t.Errorf("the current push is %+v, %v", current, err)
+		}
+		must(t, erase("verdict"))
+		if after := quotes(); before != 4 || after != 0 {
+			t.Errorf("the output was in %d places, and is in %d", before, after)
+		}
+		must(t, erase("sub")) // the erased records do not disturb the search
 	})
 }

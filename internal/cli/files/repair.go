@@ -21,6 +21,14 @@ func (s *syncer) repair(ctx context.Context) {
 		if len(missing) > 0 {
 			s.Logger.Warn("restored files that were deleted on this host", "files", plan.ListNames(missing))
 		}
+		// The service may have loaded the edit. An edit that returns at once may be the service's
+		// own, and another reload would repeat it.
+		restored := s.restored || len(missing) > 0
+		if s.Disk.Copy && restored && !s.justRepaired {
+			s.reloadErr = s.reload(ctx)
+		}
+		s.justRepaired = restored
+		s.restored = false
 	}
 	s.hashFiles()
 	if s.conn != nil {
@@ -51,18 +59,25 @@ func (s *syncer) hashFiles() {
 	s.note("hash the files", err)
 }
 
-// eraseSaved deletes the saved copies of the paths that "files erase" has removed.
+// eraseSaved deletes the saved copies of the paths that "files erase" has removed. An erasure is
+// finished once no tree from before it remains.
 func (s *syncer) eraseSaved() {
-	var err error
+	var failure error
+	live := s.dir.State().Live
 	for i, p := range s.history {
-		if p.Erased != "" {
-			err = errors.Join(err, s.dir.Erase(p.Erased, func(id string) bool {
-				_, newer := s.history[:i].Find(id)
-				return newer
-			}))
+		if p.Erased == "" || s.dir.HasErased(p.ID) {
+			continue
 		}
+		err := s.dir.Erase(p.Erased, func(id string) bool {
+			_, newer := s.history[:i].Find(id)
+			return newer
+		})
+		if err == nil && live.State == plan.Complete && live.Compare(p) >= 0 {
+			err = s.dir.MarkErased(p.ID)
+		}
+		failure = errors.Join(failure, err)
 	}
-	s.note("erase saved files", err)
+	s.note("erase saved files", failure)
 }
 
 // repairChunks writes the chunks of the live push again, if garbage collection on the other side of

@@ -21,6 +21,7 @@ func TestEditInPlaceIsReported(t *testing.T) {
 		h := f.hosts[0]
 		f.push(h.Machine, v1)
 		must(t, os.WriteFile(filepath.Join(h.dir, "sub/b"), []byte("edit"), 0o644))
+		must(t, h.reload(t.Context(), h.dir))
 		nodetest.Settle(time.Minute)
 		if f.copies {
 			f.wantStatus("sub/b was edited on this host and has been replaced")

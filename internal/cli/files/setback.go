@@ -47,6 +47,7 @@ func (s *syncer) attempt(ctx context.Context, p plan.Push) {
 	switch {
 	case err == nil:
 		delete(s.setbacks, p.ID)
+		s.justRepaired = false
 		s.applied++
 		s.Logger.Info("applied a push", "push", cmp.Or(p.ID, "none"), "files", p.Files)
 	case ctx.Err() == nil:

@@ -79,6 +79,9 @@ func (p *pusher) await(ctx context.Context, names []string) (dropped []string, _
 	}
 }
 
+// A rejectedError means that a host has reported the failure of a push.
+type rejectedError struct{ error }
+
 // judge reports whether a stage has passed, or why it has failed.
 func (p *pusher) judge(progress plan.Progress) (passed bool, _ error) {
 	now := time.Now()
@@ -88,7 +91,7 @@ func (p *pusher) judge(progress plan.Progress) (passed bool, _ error) {
 	mayWiden := !stale || p.Push.State != plan.Staged // old reports may hide a failure
 	switch {
 	case len(progress.Failed) > 0:
-		return false, describeFailures(progress.Failed)
+		return false, rejectedError{describeFailures(progress.Failed)}
 	case p.Push.StateAt(now) == plan.Abandoned:
 		return false, errors.New("its lease has expired, because this process was suspended")
 	case superseded:

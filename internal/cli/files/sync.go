@@ -53,16 +53,18 @@ type syncer struct {
 	conn    *connection // nil while there is none
 	changed chan struct{}
 
-	setbacks  map[string]setback // by push ID; a restart forgets them, and so retries every push
-	history   plan.History       // as of the current step
-	informed  bool               // history comes from a node that is in sync
-	health    healthWatch
-	modified  []string // the files that differed from the live push when they were last hashed
-	repairAt  time.Time
-	reloadErr error             // of a return to an earlier push, which happens regardless
-	unchecked string            // the last push that went live despite its check
-	discarded string            // describes the last edit that was discarded, until the next push
-	problems  map[string]string // the last error of each activity, so that it is logged once
+	setbacks     map[string]setback // by push ID; a restart forgets them, and so retries every push
+	history      plan.History       // as of the current step
+	informed     bool               // history comes from a node that is in sync
+	health       healthWatch
+	modified     []string // the files that differed from the live push when they were last hashed
+	repairAt     time.Time
+	reloadErr    error             // of a return to an earlier push, which happens regardless
+	restored     bool              // files were restored since the last reload
+	justRepaired bool              // the last repair of the live push has restored files
+	unchecked    string            // the last push that went live despite its check
+	discarded    string            // describes the last edit that was discarded, until the next push
+	problems     map[string]string // the last error of each activity, so that it is logged once
 
 	applied, rejected int // counts of pushes
 }
@@ -150,10 +152,10 @@ func (s *syncer) target(ctx context.Context) plan.Push {
 	target := s.history.Target(state.Host, state.Live, state.Fallback, s.skips, time.Now())
 	current, _ := s.history.Current()
 	var err error
-	if target.ID == state.Live.ID && s.setbacks[current.ID].failed && len(s.history.Missed(state.Live)) > 0 && s.conn != nil {
+	if target.ID == "" && state.Live.ID == "" && s.setbacks[current.ID].failed && s.conn != nil {
 		var reports []client.Entry
 		reports, err = s.conn.list(ctx, s.Source.hostsPrefix(), nil)
-		if p, ok := s.history.Substitute(state.Live, s.conn.decodeHosts(slices.Values(reports))); ok && err == nil {
+		if p, ok := s.history.Substitute(s.conn.decodeHosts(slices.Values(reports))); ok && err == nil {
 			target = p
 		}
 	}

@@ -329,14 +329,30 @@ func TestErasureRestoresTheHostsOwnFile(t *testing.T) {
 	must(t, errors.Join(b.start(true), b.apply("a", picture{"x": "600 secret"})))
 	must(t, errors.Join(b.Erase("x", func(string) bool { return false }), b.apply("b", rest)))
 	b.want(host, rest)
+
+	b = newBed(t, host) // a push has removed the file before the erasure
+	must(t, errors.Join(b.start(true), b.apply("a", host), b.apply("b", rest)))
+	must(t, errors.Join(b.Erase("x", func(string) bool { return false }), b.apply("c", rest)))
+	b.want(host, rest)
 }
 
 func TestRestrictionsOfTheHostOutlastPushes(t *testing.T) {
 	b := newBed(t, picture{"adopted": "600 0"})
 	open := picture{"adopted": "644 1", "later": "644 1"}
 	must(t, errors.Join(b.start(true), b.apply("a", open), os.Chmod(b.dir+"/later", 0o600)))
-	must(t, errors.Join(b.apply("b", picture{"later": "600 2"}), b.start(true), b.apply("c", open)))
+	must(t, errors.Join(b.apply("b", picture{"later": "600 2"}), b.apply("link", picture{"adopted": "-> open", "open": "644 1"}), b.start(true), b.apply("c", open)))
 	b.want(picture{"adopted": "600 1", "later": "600 1"})
 	must(t, errors.Join(os.Chmod(b.dir+"/later", 0o644), b.apply("d", picture{"later": "644 3"})))
 	b.want(picture{"later": "644 3"})
+}
+
+func TestOwnerOutlastsARemoval(t *testing.T) {
+	b, pushed := newBed(t, picture{"x": "640 0"}), picture{"x": "644 1"}
+	if err := os.Chown(b.dir+"/x", 33, 34); err != nil {
+		t.Skip("SKIPPED, NOT TESTED:", err)
+	}
+	must(t, errors.Join(b.start(true), b.apply("a", pushed), b.apply("b", picture{"y": "644 1"}), b.start(true), b.apply("c", pushed)))
+	if e := inspect(b.Dir.dir, "x"); e.UID != 33 || e.GID != 34 || e.Mode != 0o640 {
+		t.Errorf("got %+v", e)
+	}
 }

@@ -37,8 +37,8 @@ type ledger struct {
 	Adopted  bool      `json:"adopted,omitempty"` // a push has replaced a file of the host
 	// Limits has the most that a push may grant at each path that the host has made private.
 	Limits map[string]fs.FileMode `json:"limits"`
-	// Private has the last mode of each private path, in case a push without modes brings the path back.
-	Private map[string]fs.FileMode `json:"private"`
+	// Removed has the last attributes of the files and directories that a push has removed, in case they return.
+	Removed manifest `json:"removed"`
 }
 
 // A version is a set of pushed files that the directory has held.
@@ -54,7 +54,7 @@ func newLedger() ledger {
 	return ledger{
 		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
 		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Limits: make(map[string]fs.FileMode),
-		Private:  make(map[string]fs.FileMode),
+		Removed:  make(manifest),
 		Versions: []version{{versionOf(plan.Index{}), make(manifest)}},
 	}
 }
@@ -73,6 +73,21 @@ func (l *ledger) noteHostMode(name string, e entry) {
 	delete(l.Limits, name)
 	if e.private() {
 		l.Limits[name] = e.ceiling()
+	}
+}
+
+// noteRemoval remembers the attributes of an entry. At the bound, an entry that is not private makes way.
+func (l *ledger) noteRemoval(name string, e entry) {
+	for other, old := range l.Removed {
+		if len(l.Removed) < plan.MaxFiles {
+			break
+		}
+		if !old.private() {
+			delete(l.Removed, other)
+		}
+	}
+	if len(l.Removed) < plan.MaxFiles {
+		l.Removed[name] = entry{Kind: e.Kind, Mode: e.Mode, UID: e.UID, GID: e.GID, Xattrs: e.Xattrs}
 	}
 }
 
@@ -109,9 +124,8 @@ func (l *ledger) settle(id string, index plan.Hash, pushed manifest) {
 	clear(l.Owned)
 	for name, e := range pushed {
 		l.own(name, e)
-		delete(l.Private, name)
-		if e.private() && len(l.Private) < 2*plan.MaxFiles {
-			l.Private[name] = e.Mode.Perm()
+		if l.Removed[name].Kind == e.Kind {
+			delete(l.Removed, name)
 		}
 	}
 	maps.DeleteFunc(l.HostDirs, func(name string, _ fs.FileMode) bool { return !l.owns(name) })

@@ -75,8 +75,12 @@ func (c *copies) probeUmask() (fs.FileMode, error) {
 	return inspect(c.root, scratchPath).Mode.Perm(), c.root.Remove(scratchPath)
 }
 
-// newEntry returns an entry with the owner of its directory, if this process can give files away.
+// newEntry returns the entry that the path had before its removal, or else one without
+// permissions that has the owner of its directory, if this process can give files away.
 func (r resolver) newEntry(name string, k kind) entry {
+	if former := r.ledger.Removed[name]; former.Kind == k {
+		return former
+	}
 	parent, ok := r.next[path.Dir(name)]
 	if !ok {
 		parent = r.disk.at(".")
@@ -100,7 +104,7 @@ func (r resolver) dir(name string, pushed plan.Mode) entry {
 	switch {
 	case e.Kind != directory:
 		e = r.newEntry(name, directory)
-		e.Mode |= r.ledger.limit(name, cmp.Or(perm, r.ledger.Private[name], 0o755&r.allowed)) | 0o700
+		e.Mode = e.Mode&^fs.ModePerm | r.ledger.limit(name, cmp.Or(perm, e.Mode.Perm(), 0o755&r.allowed)) | 0o700
 	case pushed != 0 && pushed != previous.Pushed && previous.Pushed.Private():
 		e.Mode = e.Mode&^0o077 | r.ledger.limit(name, cmp.Or(r.ledger.HostDirs[name], perm))&0o077
 	}
@@ -116,8 +120,8 @@ func (r resolver) file(f plan.File, isKey bool) entry {
 	e := r.replaced(f.Path)
 	if e.Kind != regular {
 		e = r.newEntry(f.Path, regular)
-		e.Mode = cmp.Or(r.ledger.Private[f.Path], 0o644&r.allowed)
-	} else if e.Mode != r.previous[f.Path].Mode {
+		e.Mode = cmp.Or(e.Mode, 0o644&r.allowed)
+	} else if p := r.previous[f.Path]; e.Mode != p.Mode && (p.Kind != symlink || e.private()) {
 		r.ledger.noteHostMode(f.Path, e)
 	}
 	mode := cmp.Or(fs.FileMode(f.Mode), e.Mode&0o666)

@@ -55,7 +55,7 @@ func (c *copies) newTransition(id string) (*transition, error) {
 func (t *transition) addDisplaced() {
 	displaced := make(manifest)
 	for name, e := range t.ledger.Versions[0].Displaced {
-		if t.ledger.owns(name) && under(t.erased, name) {
+		if under(t.erased, name) {
 			displaced[name] = e
 		}
 	}
@@ -183,6 +183,7 @@ func (t *transition) run() error {
 		return err
 	}
 	t.ledger.settle(t.id, t.version, t.pushed)
+	maps.DeleteFunc(t.ledger.Versions[0].Displaced, func(name string, _ entry) bool { return under(t.erased, name) && !t.ledger.owns(name) })
 	return t.saveLedger()
 }
 
@@ -220,6 +221,9 @@ func (t *transition) claim(name string) error {
 			return err
 		}
 		t.discarded(name, saved)
+	}
+	if found.Kind != want.Kind && (found.Kind == regular || found.Kind == directory) {
+		t.ledger.noteRemoval(name, found)
 	}
 	t.ledger.own(name, found)
 	t.ledger.own(name, want)

@@ -8,6 +8,7 @@ import (
 
 // Excludes is a list of patterns in the syntax of [path.Match]. A pattern with a leading or inner
 // slash matches a path from the top of the directory, and any other matches a name at every depth.
+// White space around a pattern is ignored.
 type Excludes []string
 
 // Validate returns an error if a pattern is malformed.
@@ -23,6 +24,7 @@ func (x Excludes) Validate() error {
 // Match reports whether a pattern matches the path, or a directory above it.
 func (x Excludes) Match(name string) bool {
 	for _, pattern := range x {
+		pattern = strings.TrimSpace(pattern)
 		anchored := strings.Contains(strings.TrimSuffix(pattern, "/"), "/")
 		pattern = strings.TrimPrefix(path.Clean(pattern), "/")
 		for p := name; p != "."; p = path.Dir(p) {

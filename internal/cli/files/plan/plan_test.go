@@ -237,21 +237,14 @@ func TestSubstitute(t *testing.T) {
 		"it works elsewhere": {[]Host{works, {Report: Report{Live: "b"}}}, ""},
 		"all hosts are new":  {nil, "a"},
 	} {
-		if got, _ := h.Substitute(Push{}, c.hosts); got.ID != c.want {
+		if got, _ := h.Substitute(c.hosts); got.ID != c.want {
 			t.Errorf("%s: got %q, want %q", name, got.ID, c.want)
 		}
 	}
 }
 
-func TestHostWithFilesDoesNotTakeWhatARollbackUndoes(t *testing.T) {
-	h := History{{ID: "rollback", TimeMs: 3, State: Complete, Replaces: "bad"}, {ID: "bad", Index: []Hash{"bad"}, Replaces: "good", TimeMs: 2, State: Complete}, {ID: "good", TimeMs: 1, State: Complete}}
-	if got, ok := h.Substitute(h[2], []Host{{Online: true, Report: Report{Live: "bad", Skipped: "rollback", Failed: true}}}); ok {
-		t.Errorf("got %s", got.ID)
-	}
-}
-
 func TestExcludes(t *testing.T) {
-	x := Excludes{".env", "*.bak", "/docs", "./a/b*", "cache/"}
+	x := Excludes{" .env\r", "*.bak", "/docs", "./a/b*", "cache/"}
 	for name, want := range map[string]bool{".env": true, "x/.env": true, "x.bak/y": true, "docs/a": true, "a/bc/d": true, "x/cache/y": true, "x/docs": false, "x/a/b": false, "env": false} {
 		if x.Match(name) != want {
 			t.Errorf("%s: want %v", name, want)

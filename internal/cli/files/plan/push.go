@@ -154,32 +154,18 @@ func (h History) Restores(p, live Push) bool {
 	})
 }
 
-// Missed returns the complete pushes between live and Current.
-func (h History) Missed(live Push) History {
-	current, _ := h.Current()
-	return slices.DeleteFunc(slices.Clone(h), func(p Push) bool {
-		return p.State != Complete || p.ID == current.ID || p.Compare(live) <= 0
-	})
-}
-
-// Substitute returns the push for a host on which Current has failed: the one that the other hosts
-// run in its place. Current may be the fix for that push, so a host that has files takes it only if
-// Current works nowhere, and is no rollback.
-func (h History) Substitute(live Push, hosts []Host) (Push, bool) {
+// Substitute returns the push for a host without files on which Current has failed: the one that the
+// other hosts run in its place. If Current works on all others, there is none, because Current may be
+// the fix for the push before it.
+func (h History) Substitute(hosts []Host) (Push, bool) {
 	current, _ := h.Current()
 	works := isLive(current, hosts)
-	if live.ID == "" && !works {
-		return h.Missed(live).first(func(p Push) bool { return isLive(p, hosts) || p.ID == current.Replaces })
+	if works {
+		hosts = slices.DeleteFunc(slices.Clone(hosts), func(host Host) bool { return !host.Failed || !host.Online })
 	}
-	rejecting := slices.DeleteFunc(slices.Clone(hosts), func(host Host) bool {
-		skipped, _ := h.Find(host.Skipped)
-		return !host.Failed || !host.Online || skipped.Compare(current) < 0
+	return h.first(func(p Push) bool {
+		return p.State == Complete && p.ID != current.ID && (isLive(p, hosts) || !works && p.ID == current.Replaces)
 	})
-	p, ok := h.Missed(live).Running(rejecting)
-	if live.ID != "" && (works || h.Restores(current, p)) {
-		return Push{}, false
-	}
-	return p, ok
 }
 
 func isLive(p Push, hosts []Host) bool {
