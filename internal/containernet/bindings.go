@@ -74,6 +74,13 @@ func (d *daemon) followDefinitions(ctx context.Context) {
 	})
 }
 
+// uses is Kernel.Uses without the connections that the containers of removed networks had with their host.
+func (d *daemon) uses() ([]Use, error) {
+	uses, err := d.Kernel.Uses()
+	former := d.formerBlock.Load()
+	return slices.DeleteFunc(uses, func(u Use) bool { return u.Closed && former != nil && former.Overlaps(u.Prefix) }), err
+}
+
 // rangeChecker returns the check of the range of this host's first named network. The host may
 // have missed the survey, and must not cut itself off.
 func (d *daemon) rangeChecker(ctx context.Context, definitions []Definition) func(netip.Prefix) error {
@@ -83,10 +90,10 @@ func (d *daemon) rangeChecker(ctx context.Context, definitions []Definition) fun
 	if len(definitions) > 0 && len(self.Named.Networks) == 0 {
 		members, _ = d.Cluster.Members(ctx) // without the agent, the hosts' records provide their addresses
 	}
-	listUses := sync.OnceValues(d.Kernel.Uses)
+	listUses := sync.OnceValues(d.uses)
 	return func(r netip.Prefix) error {
 		uses, err := listUses()
-		return cmp.Or(err, checkBlocks(r, hosts, append(memberUses(members, hosts), uses...)))
+		return cmp.Or(err, checkBlocks(r, hosts, memberUses(members, hosts)), self.checkOwnUses(r, hosts, uses))
 	}
 }
 
@@ -162,6 +169,7 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 	if known && (!defined || s.Internal && !def.Internal || def.Range != self.Named.Range) {
 		removed, err := d.removeIfUnused(ctx, self, s)
 		if removed {
+			d.formerBlock.Store(new(self.Block()))
 			return d.changeState(func(h *Host) error { h.unbind(s.Name); return nil })
 		} else if defined && s.Internal && !def.Internal && err == nil {
 			return errors.New("it was created again without --internal, but stays internal on this host until its containers here have stopped")

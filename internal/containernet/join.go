@@ -152,7 +152,7 @@ func (b *blockSurvey) run(ctx context.Context, hosts []Host) (err error) {
 	if b.done || len(hosts) == 0 {
 		return nil
 	}
-	if _, b.definitions, err = readNamed(ctx, b.Cluster); err != nil {
+	if _, b.definitions, err = readNamed(ctx, b.Cluster); err != nil && !errors.Is(err, client.ErrDenied) {
 		return err
 	}
 	if b.named = rangeInUse(hosts, b.definitions); !b.named.IsValid() {

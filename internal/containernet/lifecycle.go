@@ -49,15 +49,33 @@ func CreateNetwork(ctx context.Context, c client.Cluster, catalog client.Service
 	if err != nil {
 		return n, fmt.Errorf("the network was not kept, because the state of the hosts is unknown: %w", errors.Unwrap(err))
 	}
-	err = refuse(ctx, c, d.Name, notCreated(d.Name, n.failures(), partialHint))
+	err = refuse(ctx, c, d.Name, notCreated(n, n.failures(), partialHint))
 	_, _ = AwaitHosts(ctx, c, catalog, d.Name) // the hosts remove it in any case
 	return NetworkStatus{}, err
 }
 
 const partialHint = ". To create it on the other hosts meanwhile, pass --partial"
 
-func notCreated(name string, failures []string, hint string) error {
-	return fmt.Errorf("%w: the network %s was not created. %s%s", client.ErrConflict, name, joinSome(failures, ". "), hint)
+// A NotCreatedError says which hosts cannot create a network. It matches client.ErrConflict.
+type NotCreatedError struct {
+	error
+	Status NetworkStatus
+}
+
+func (e NotCreatedError) Unwrap() error { return e.error }
+
+func notCreated(n NetworkStatus, failures []string, hint string) error {
+	n.Removed = true
+	return NotCreatedError{fmt.Errorf("%w: the network %s was not created. %s%s", client.ErrConflict, n.Name, joinSome(failures, ". "), hint), n}
+}
+
+// status describes a network that the answers have prevented.
+func (f findings) status(d Definition) NetworkStatus {
+	n := NetworkStatus{Name: d.Name, Range: d.Range, Containers: []ContainerStatus{}}
+	for _, a := range f.answers {
+		n.Hosts = append(n.Hosts, SegmentStatus{Name: a.Host, Agent: client.MemberAlive, Problem: a.Obstacle})
+	}
+	return n
 }
 
 // refuse records that a network was not kept, and returns the reason.
@@ -65,6 +83,9 @@ func refuse(ctx context.Context, c client.Cluster, name string, reason error) er
 	ks, err := c.Keyspace(ctx, HostsKeyspace)
 	if err == nil {
 		_, err = ks.Put(ctx, refusedPrefix+name, nil, &client.PutOptions{TTL: refusedTTL})
+	}
+	if errors.Is(err, client.ErrDenied) {
+		return reason
 	}
 	return errors.Join(reason, err)
 }
@@ -100,12 +121,12 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 		return false, nil, err
 	}
 	if failures, hint := f.obstacles(o.Partial); len(failures) > 0 {
-		return false, nil, refuse(ctx, c, d.Name, notCreated(d.Name, failures, hint))
+		return false, nil, refuse(ctx, c, d.Name, notCreated(f.status(d), failures, hint))
 	}
 	if hosts, inUse, exists, err = compareDefinition(ctx, c, d); exists || err != nil { // another caller may have been faster
 		return false, nil, err
 	}
-	f.uses = append(f.uses, o.Uses...)
+	f.uses = append(f.uses, slices.DeleteFunc(slices.Clone(o.Uses), func(u Use) bool { return u.Closed })...) // only the daemon can judge closed ones
 	if inUse.IsValid() {
 		d.Range = inUse
 	} else if len(q.Ranges) > 0 {
@@ -161,8 +182,8 @@ func (f findings) obstacles(partial bool) (failures []string, hint string) {
 			failures = append(failures, a.Host+": "+a.Obstacle)
 		}
 	}
-	if f.lacksManager() && len(f.silent) > 0 && !partial {
-		failures = append(failures, "Only a Swarm manager knows whether the name is free, and none has answered; start or upgrade 'meshkv net run' on "+joinSome(f.silent, ", "))
+	if f.lacksManager() && len(f.silentDocker) > 0 && !partial {
+		failures = append(failures, "Only a Swarm manager knows whether the name is free, and none has answered; start or upgrade 'meshkv net run' on "+joinSome(f.silentDocker, ", "))
 	}
 	return failures, partialHint
 }
@@ -177,6 +198,9 @@ func (f findings) lacksManager() bool {
 
 // creationNotes explains the choice of the range, and says what could not be checked.
 func (f findings) creationNotes(q question, chosen netip.Prefix) (notes []string) {
+	if f.denied {
+		return []string{"the hosts were not asked for the names and addresses that they use, which needs read and write permission on " + HostsKeyspace + "/network/"}
+	}
 	if f.lacksManager() {
 		notes = append(notes, fmt.Sprintf("no Swarm manager has answered, and workers know only the networks of their own containers; if 'docker network ls' on a manager lists an overlay network %s, run 'meshkv net rm %[1]s'", q.Network))
 	}

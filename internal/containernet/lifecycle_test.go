@@ -209,3 +209,28 @@ func TestSidesOfAPartitionAgreeOnARange(t *testing.T) {
 		awaitNetworks(t, hosts, "shop")
 	})
 }
+
+func TestUsesOfALateHost(t *testing.T) {
+	lan, r := Use{Prefix: netip.MustParsePrefix("10.50.0.0/24"), Firm: true}, testNetwork.defaultNamedRange()
+	for _, test := range []struct {
+		use     Use
+		allowed []netip.Prefix
+		joins   bool
+	}{{lan, nil, false}, {lan, []netip.Prefix{lan.Prefix}, true}, {useOf("10.0.0.0/8"), nil, true}, {useOf("10.48.0.0/16"), nil, false}} {
+		h := Host{Network: testNetwork, Subnet: netip.MustParsePrefix("10.42.0.0/24"), Policy: Policy{AllowedRoutes: test.allowed}}
+		if err := h.checkOwnUses(r, []Host{h}, []Use{test.use}); err == nil != test.joins {
+			t.Errorf("%+v: got %v", test, err)
+		}
+	}
+}
+
+func TestFormerContainersAreNoUses(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		for range 2 {
+			_, err := a.createAndWait(Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}, CreateOptions{})
+			must(t, errors.Join(err, a.removeNetwork("shop")))
+			a.kernel.with(func() { a.kernel.uses = []Use{{Prefix: netip.MustParsePrefix("10.48.0.2/32"), Closed: true}} })
+			nodetest.Settle(5 * time.Second)
+		}
+	})
+}

@@ -414,7 +414,7 @@ func TestUnambiguousNameDoesNotWait(t *testing.T) {
 		name  string
 		from  netip.Addr
 		waits bool
-	}{{"db", shared(9), false}, {"cache", shop(9), false}, {"db", shop(9), true}, {"cache", blog(9), true}} {
+	}{{"db", shared(9), false}, {"cache", shop(9), false}, {"db", shop(9), true}, {"cache", blog(9), true}, {"nas", shop(9), true}} {
 		if waits := c.prepare(test.name, test.from) != nil; waits != test.waits {
 			t.Errorf("the lookup of %s from %v waits: %v, want %v", test.name, test.from, waits, test.waits)
 		}

@@ -17,6 +17,8 @@ type Use struct {
 	// Firm means that the whole second range must avoid the addresses, and not only its allocated
 	// blocks. That applies to members, the routes of the main table, and the connections of containers.
 	Firm bool `json:"firm,omitempty"`
+	// Closed marks a connection that may have ended.
+	Closed bool `json:"-"`
 }
 
 // maxUses bounds the uses that one host reports.
@@ -54,7 +56,7 @@ func useIn(p netip.Prefix, uses []Use) (Use, bool) {
 // its default gateway has no overlapping route, and once it is cut off, it may not learn of a removal.
 func memberUses(members []client.Member, hosts []Host) (uses []Use) {
 	add := func(addr netip.Addr, name string) {
-		uses = append(uses, Use{netip.PrefixFrom(addr, addr.BitLen()), fmt.Sprintf("%v, the address of %s", addr, name), true})
+		uses = append(uses, Use{Prefix: netip.PrefixFrom(addr, addr.BitLen()), What: fmt.Sprintf("%v, the address of %s", addr, name), Firm: true})
 	}
 	for _, m := range members {
 		if addr, err := netip.ParseAddrPort(m.Addr); err == nil && m.Status != client.MemberLeft {
@@ -116,6 +118,17 @@ func checkBlocks(r netip.Prefix, hosts []Host, uses []Use) error {
 		}
 	}
 	return nil
+}
+
+// checkOwnUses decides whether h can join named networks that already have the range r.
+func (h Host) checkOwnUses(r netip.Prefix, hosts []Host, uses []Use) error {
+	for _, u := range uses {
+		if u.Firm && u.Prefix.Overlaps(r) && len(Subtract(u.Prefix, h.Policy.AllowedRoutes)) > 0 {
+			return fmt.Errorf("%w, or pass --allow-route %v to 'meshkv net run' on this host", rangeConflict(r, u), u.Prefix)
+		}
+	}
+	// No block can avoid a route around the whole range, such as a VPN's 10.0.0.0/8. "net status" names it.
+	return checkBlocks(r, hosts, slices.DeleteFunc(slices.Clone(uses), func(u Use) bool { return u.Prefix.Bits() < r.Bits() }))
 }
 
 func rangeConflict(r netip.Prefix, u Use) error {

@@ -66,7 +66,7 @@ func (r Resolver) forwardsFirst(name string) bool {
 // catalog, so names resolve while the agent restarts.
 func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening func()) error {
 	catalog := catalogCopy{
-		askers: askers, gateway: h.Gateway(), containersFirst: r.ContainersFirst, replaced: make(chan struct{}, 1),
+		askers: askers, gateway: h.Gateway(), replaced: make(chan struct{}, 1),
 		domain: "." + strings.ToLower(strings.Trim(cmp.Or(r.Domain, dns.DefaultDomain), ".")),
 	}
 	server, err := dns.NewServer(dns.Options{
@@ -81,7 +81,10 @@ func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening f
 			}
 			return catalog.aliased(name, from)
 		},
-		ForwardFirst: r.forwardsFirst,
+		ForwardFirst: func(name string) bool {
+			_, generated := catalog.aliases.Load().own[name] // NAME.NETWORK, which no user has chosen
+			return generated || r.forwardsFirst(name)
+		},
 		Forwarders: func() []netip.AddrPort {
 			if len(r.Forwarders) > 0 {
 				return r.Forwarders
@@ -116,11 +119,10 @@ func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening f
 
 // A catalogCopy is a dns.Catalog that holds the latest result from the agent.
 type catalogCopy struct {
-	askers          *Askers
-	gateway         netip.Addr    // the source of the host's own queries
-	domain          string        // of the services, with a leading dot
-	containersFirst bool          // as in Resolver
-	replaced        chan struct{} // wakes Resolver.save
+	askers   *Askers
+	gateway  netip.Addr    // the source of the host's own queries
+	domain   string        // of the services, with a leading dot
+	replaced chan struct{} // wakes Resolver.save
 
 	cache   atomic.Pointer[catalogCache]
 	latest  atomic.Pointer[services.Snapshot]
@@ -198,7 +200,10 @@ func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context
 
 func (c *catalogCopy) awaitAsker(name string, from netip.Addr) func(context.Context) bool {
 	network, _ := c.askers.networkOf(from)
-	if !c.aliases.Load().dependsOnAsker(name, network) && !c.internal(network) || c.askers.current(from) {
+	x := c.aliases.Load()
+	// Whether an unknown short name is forwarded depends on the asker's other networks and its dependencies.
+	unknown := network != "" && len(x.scopes[name]) == 0 && !strings.Contains(name, ".") && name != probeName
+	if !x.dependsOnAsker(name, network) && !unknown && !c.internal(network) || c.askers.current(from) {
 		return nil
 	}
 	return func(ctx context.Context) bool {
@@ -237,7 +242,7 @@ func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
 	case !slices.ContainsFunc(a.networks, func(n string) bool { return !c.internal(n) }) && !c.askers.hasOthers(from):
 		return true // a query would be a way out
 	case name == "" || strings.Contains(name, "."):
-		return x.own.has(name, a.networks) && (c.containersFirst || !mayBePublic(name))
+		return x.own.has(name, a.networks) && !mayBePublic(name)
 	case c.latest.Load() == nil || x.reserved(name, a):
 		return true
 	}

@@ -44,9 +44,11 @@ type answer struct {
 
 // findings are the result of a survey.
 type findings struct {
-	answers []answer // sorted by host
-	uses    []Use    // of the members, and of all answers
-	silent  []string // the hosts that have not answered
+	answers      []answer // sorted by host
+	uses         []Use    // of the members, and of all answers
+	silent       []string // the hosts that have not answered
+	silentDocker []string // those of them that could manage a Swarm
+	denied       bool     // the caller may not ask
 }
 
 // survey asks the live hosts of version 0.6 or later. It uses at most half of the time that ctx has left.
@@ -59,11 +61,14 @@ func survey(ctx context.Context, c client.Cluster, hosts []Host, q question) (f 
 		return h.Level < protocol.NetSurveys || statusOf(h, members).Agent != client.MemberAlive
 	})
 	if len(awaited) > 0 {
-		if f.answers, err = collectAnswers(ctx, c, q, awaited); err != nil {
+		if f.answers, err = collectAnswers(ctx, c, q, awaited); errors.Is(err, client.ErrDenied) {
+			f.denied = true
+		} else if err != nil {
 			return f, fmt.Errorf("ask the hosts: %w", err)
 		}
 	}
 	f.uses, f.silent = memberUses(members, hosts), silentHosts(hosts, f.answers)
+	f.silentDocker = silentHosts(slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return h.Runtime != Docker || h.Removed }), f.answers)
 	for _, a := range f.answers {
 		for _, u := range a.Uses {
 			u.What += " of the host " + a.Host
@@ -163,7 +168,7 @@ func (d *daemon) answer(ctx context.Context, q question) answer {
 		err = cmp.Or(inventory.checkSwarm(q.Network, a.Swarm), err, taken)
 	}
 	if len(q.Ranges) > 0 {
-		uses, failed := d.Kernel.Uses()
+		uses, failed := d.uses()
 		a.Uses, err = summarize(append(uses, inventory.Subnets...), q.Ranges), cmp.Or(err, failed)
 	}
 	if err != nil {

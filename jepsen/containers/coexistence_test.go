@@ -98,8 +98,13 @@ func TestCreateBesideVPNSwarmAndClients(t *testing.T) {
 	manager.run("sh", "-ec", "docker swarm init --advertise-addr $0; docker network create -d overlay --attachable --subnet 10.176.0.0/24 shop", manager.addr.String())
 	worker.run("docker", "swarm", "join", "--token", manager.run("docker", "swarm", "join-token", "-q", "worker"), manager.addr.String()+":2377")
 	must(t, worker.fails(4, "h1: the name belongs to a network of Docker Swarm", "meshkv", "net", "create", "shop"))
-	manager.runScript("db", idle, "--network", "shop")
-	worker.runScript("web", idle, "--network", "shop")
+	start := func(h *host, name string) { // Swarm's attachment can time out on a busy machine
+		await(t, func() error { _, err := h.try("docker", "start", name); return err })
+	}
+	for h, name := range map[*host]string{manager: "db", worker: "web"} {
+		h.run("docker", "create", "--name", name, "--network", "shop", "--stop-signal", "KILL", "localhost/box", "/bin/sleep", "3600")
+		start(h, name)
+	}
 	worker.awaitPing("web", "db", pingReplied)
 	web, db := worker.adopt("web", "shop"), manager.adopt("db", "shop")
 	checks := []func(){keepOpen(t, web.ns, db.ns, db.addr), keepOpen(t, worker.ns, s.outside, s.addOutside("10.48.0.7"))}
@@ -131,7 +136,7 @@ func TestCreateBesideVPNSwarmAndClients(t *testing.T) {
 	worker.run("docker", "stop", "web")
 	await(t, func() error { return worker.fails(1, "shop", "docker", "network", "inspect", "shop") })
 	must(t, worker.fails(4, "the stopped container web", "meshkv", "net", "create", "shop"))
-	worker.run("docker", "start", "web")
+	start(worker, "web")
 	worker.awaitPing("web", "db", pingReplied)
 }
 

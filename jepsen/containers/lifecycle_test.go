@@ -3,6 +3,7 @@
 package containers
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/containernet"
@@ -33,6 +34,16 @@ func TestStoppedContainers(t *testing.T) {
 	old.awaitOutput("stopped containers on h2 use the network: db", "sh", "-c", "meshkv net rm shop 2>&1")
 }
 
+// An access token for the definitions alone may not ask the hosts.
+func TestCreateWithNarrowToken(t *testing.T) {
+	h, _ := newPair(t, containernet.CNI, containernet.CNI)
+	token := h.run("meshkv", "token", "ci", "--read", "*", "--write", "overlay/network/named/", "-o", "raw")
+	out := h.run("env", "MESHKV_ACCESS_TOKEN="+token, "MESHKV_ADDR=https://127.0.0.1:7951", "sh", "-ec", "meshkv net create shop 2>&1; meshkv net rm shop")
+	if !strings.Contains(out, "the hosts were not asked") {
+		t.Errorf("got %q, want a note on the missing permission", out)
+	}
+}
+
 // The network back sorts first, so the engines give it the default route.
 func TestInternalNetwork(t *testing.T) {
 	a, b := newPair(t, containernet.Docker, containernet.Podman)
@@ -55,6 +66,10 @@ func TestInternalNetwork(t *testing.T) {
 		}
 	}
 	awaitHealthy(t, a, b)
+
+	a.run("sh", "-ec", "docker network connect meshkv web; docker network disconnect front web")
+	a.awaitPing("web", "outside.test", pingReplied)
+	a.dialFrom(gateway, 80)
 
 	// A container that chooses its own default route, as for a VPN, keeps no other way out.
 	a.run("docker", "exec", "web", "/bin/busybox", "ip", "route", "replace", "default", "via", a.adopt("db-h1", "back").addr.String())

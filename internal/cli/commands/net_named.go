@@ -3,6 +3,7 @@ package commands
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -48,6 +49,9 @@ func (a *app) netCreateCommand() *cobra.Command {
 					}
 				}
 				n, err := containernet.CreateNetwork(ctx, c, netCatalog(c), d, o)
+				if refusal, ok := errors.AsType[containernet.NotCreatedError](err); ok && a.output == formatJSON {
+					_ = a.printJSON(refusal.Status) // err already sets the exit code
+				}
 				if err != nil {
 					return fmt.Errorf("net create: %w", err)
 				}

@@ -23,6 +23,9 @@ const (
 	sourcePriority   = 32765 // looks up the table of the source address
 )
 
+// standbyMetric keeps a default route into an internal network behind all others.
+const standbyMetric = 7950
+
 // An exit is the connection of a container to a bridge of the host.
 type exit struct {
 	addr, gateway netip.Addr
@@ -71,9 +74,6 @@ func findExits(segments []containernet.Segment, hostAddrs, addrs []netlink.Addr)
 // planExits examines the current namespace, which has the addresses addrs.
 func planExits(containers []containernet.Container, segments []containernet.Segment, hostAddrs, addrs []netlink.Addr) (p exitPlan, err error) {
 	exits := findExits(segments, hostAddrs, addrs)
-	if len(exits) < 2 {
-		return p, nil
-	}
 	for _, e := range exits {
 		if !e.own {
 			p.others = append(p.others, e.addr)
@@ -84,7 +84,7 @@ func planExits(containers []containernet.Container, segments []containernet.Segm
 		return p, err
 	}
 	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool { return !isDefault(r) })
-	if !hasEngineDefault(exits, routes) {
+	if len(exits) < 2 || !hasEngineDefault(exits, routes) {
 		exits = nil
 	}
 	p.leaveInternal(exits, routes)
@@ -121,7 +121,9 @@ func (p *exitPlan) leaveInternal(exits []exit, defaults []netlink.Route) {
 		return
 	}
 	p.movesDefault = true
-	p.repairs = append(p.repairs, func() error {
+	p.repairs = append(p.repairs, func() error { // the engine does not restore its route if the container leaves the other network
+		return netlink.RouteReplace(&netlink.Route{LinkIndex: defaults[first].LinkIndex, Gw: defaults[first].Gw, Priority: standbyMetric})
+	}, func() error {
 		return netlink.RouteReplace(&netlink.Route{LinkIndex: exits[open].link, Gw: exits[open].gateway.AsSlice()})
 	})
 }
@@ -147,7 +149,10 @@ func serverPorts(containers []containernet.Container, exits []exit) []netlink.Ru
 func (p *exitPlan) routeBySource(exits []exit, ports []netlink.RulePortRange, defaults []netlink.Route, have []netlink.Rule) {
 	specific := netlink.NewRule()
 	specific.Priority, specific.Table, specific.SuppressPrefixlen = specificPriority, unix.RT_TABLE_MAIN, 0
-	want := []netlink.Rule{*specific}
+	var want []netlink.Rule
+	if len(exits) > 0 {
+		want = append(want, *specific)
+	}
 	for _, e := range exits {
 		r := netlink.NewRule()
 		r.Priority, r.Table, r.Src = sourcePriority, firstTable+e.link, vxlan.IPNet(netip.PrefixFrom(e.addr, 32))
@@ -173,7 +178,7 @@ func (p *exitPlan) routeBySource(exits []exit, ports []netlink.RulePortRange, de
 		}
 	}
 	for _, r := range have {
-		if r.Priority == sourcePriority && r.Protocol == unix.RTPROT_KERNEL && !contains(want, r) { // of a network that it has left
+		if (r.Priority == sourcePriority || r.Priority == specificPriority) && r.Protocol == unix.RTPROT_KERNEL && !contains(want, r) { // of a network that it has left
 			p.repairs = append(p.repairs, func() error { return netlink.RuleDel(&r) })
 		}
 	}

@@ -80,7 +80,9 @@ func hasStrictFilter() bool {
 	}
 	devices, _ := os.ReadDir(dir) // enableSysctl reports an error
 	all := filterOf("all")
-	return slices.ContainsFunc(devices, func(d fs.DirEntry) bool { return !isOwnDevice(d.Name()) && max(all, filterOf(d.Name())) == "1\n" })
+	return slices.ContainsFunc(devices, func(d fs.DirEntry) bool {
+		return !isOwnDevice(d.Name()) && !slices.Contains([]string{"all", "default", "lo"}, d.Name()) && max(all, filterOf(d.Name())) == "1\n"
+	})
 }
 
 func indexIfUp(device string) int {

@@ -94,18 +94,18 @@ func (linux) CheckRange(r netip.Prefix) error {
 // remoteUses returns the name servers, and the peers of the open connections.
 func remoteUses() (uses []containernet.Use, err error) {
 	seen := map[containernet.Use]bool{}
-	add := func(what string, addr netip.Addr, firm bool) {
-		if u := (containernet.Use{Prefix: netip.PrefixFrom(addr, 32), Firm: firm}); addr.Is4() && !seen[u] {
+	add := func(what string, addr netip.Addr, firm, closed bool) {
+		if u := (containernet.Use{Prefix: netip.PrefixFrom(addr, 32), Firm: firm, Closed: closed}); addr.Is4() && !seen[u] {
 			seen[u] = true
 			u.What = what + addr.String()
 			uses = append(uses, u)
 		}
 	}
 	for _, server := range nameServers() {
-		add("the name server ", server.Addr(), false)
+		add("the name server ", server.Addr(), false, false)
 	}
 	own, err := foreignRoutes(func(r netlink.Route) bool { return r.Type == unix.RTN_LOCAL })
-	v := peerVisitor{own, func(peer net.IP, firm bool) { add("a connection with ", addrOf(peer), firm) }}
+	v := peerVisitor{own, func(peer net.IP, firm, closed bool) { add("a connection with ", addrOf(peer), firm, closed) }}
 	err = errors.Join(err, v.sockets(), v.flows())
 	return uses, err
 }
@@ -114,7 +114,7 @@ func remoteUses() (uses []containernet.Use, err error) {
 // which linger after a network is removed.
 type peerVisitor struct {
 	own   []containernet.Use // the host's addresses outside that network
-	visit func(peer net.IP, firm bool)
+	visit func(peer net.IP, firm, closed bool)
 }
 
 func (v peerVisitor) isOwn(ip net.IP) bool {
@@ -145,7 +145,7 @@ func (v peerVisitor) sockets() error {
 			}
 			for _, s := range sockets {
 				if s.State != netlink.TCP_SYN_SENT && v.isOwn(s.ID.Source) {
-					v.visit(s.ID.Destination, false)
+					v.visit(s.ID.Destination, false, s.State != netlink.TCP_ESTABLISHED)
 				}
 			}
 		}
@@ -167,18 +167,19 @@ func (v peerVisitor) flows() error {
 	}
 	strict, widestRange := hasStrictFilter(), net.CIDRMask(11, 32)
 	for _, f := range flows {
-		if tcp, ok := f.ProtoInfo.(*netlink.ProtoInfoTCP); ok && (tcp.State < flowEstablished || tcp.State > flowTimeWait) || f.Forward.Protocol == unix.IPPROTO_ICMP {
+		tcp, ok := f.ProtoInfo.(*netlink.ProtoInfoTCP)
+		if ok && (tcp.State < flowEstablished || tcp.State > flowTimeWait) || f.Forward.Protocol == unix.IPPROTO_ICMP {
 			continue
 		}
-		from, to := f.Forward.SrcIP, f.Reverse.SrcIP
+		from, to, closed := f.Forward.SrcIP, f.Reverse.SrcIP, !ok || tcp.State != flowEstablished
 		switch {
 		case v.isOwn(f.Forward.DstIP): // see addDeadEnds for a published port
-			v.visit(from, strict && !v.isOwn(to))
+			v.visit(from, strict && !v.isOwn(to), closed)
 		case v.isOwn(f.Reverse.DstIP): // a container loses the whole range
-			v.visit(to, !v.isOwn(from))
+			v.visit(to, !v.isOwn(from), closed)
 		case to.Equal(f.Forward.DstIP) && !from.Mask(widestRange).Equal(to.Mask(widestRange)): // the host is a router
-			v.visit(from, false)
-			v.visit(to, false)
+			v.visit(from, false, closed)
+			v.visit(to, false, closed)
 		}
 	}
 	return nil
