@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/meshkv/meshkv/node/internal/peers"
 )
 
 // A full disk does not prevent a node from starting or renewing its incarnation.
@@ -17,7 +19,7 @@ func TestIncarnationOnAFullDisk(t *testing.T) {
 		t.Skipf("cannot mount a tmpfs: %v", err)
 	}
 	defer syscall.Unmount(dir, syscall.MNT_DETACH)
-	m := New(Config{Name: "a", DataDirName: "a", DataDir: dir, Logger: slog.New(slog.DiscardHandler)})
+	m := New(Config{Name: "a", DataDirName: "a", DataDir: dir, Directory: peers.NewDirectory(peers.DirectoryConfig{}), Logger: slog.New(slog.DiscardHandler)})
 	if err := m.persist(1); err != nil {
 		t.Fatal(err)
 	}
