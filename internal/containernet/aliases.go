@@ -27,6 +27,7 @@ type aliasIndex struct {
 	named    map[scopedName][]client.ServiceInstance
 	scopes   map[string][]scope   // of the containers and reservations with each name; distinct
 	services map[string]bool      // names of services, including the containers of the shared network
+	chosen   map[string]bool      // the names and aliases that users have given to containers
 	askers   map[netip.Addr]asker // by the address of a container
 
 	reservations []reservation // oldest first
@@ -62,7 +63,7 @@ func qualifiedName(alias, qualifier string) string {
 }
 
 func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
-	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}, nil, nil}
+	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[string]bool{}, map[netip.Addr]asker{}, nil, nil}
 	for _, i := range instances {
 		x.services[strings.ToLower(i.Service.Name)] = true
 		c, ok := containerOf(i.Service)
@@ -79,7 +80,7 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 			if alias = strings.ToLower(alias); alias == "localhost" { // a popular host name, which must keep its meaning
 				continue
 			}
-			names[alias] = true
+			names[alias], x.chosen[alias] = true, true
 			if c.Network != "" { // as in Docker's own DNS
 				names[alias+"."+c.Network] = true
 			}
@@ -98,6 +99,12 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 		}
 	}
 	return x
+}
+
+// generated reports whether name is a NAME.NETWORK that no user has also chosen as an alias.
+func (x *aliasIndex) generated(name string) bool {
+	_, own := x.own[name]
+	return own && !x.chosen[name]
 }
 
 // reserve takes over the reservations of the previous index, and adds those for the names that

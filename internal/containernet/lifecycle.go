@@ -71,7 +71,7 @@ func notCreated(n NetworkStatus, failures []string, hint string) error {
 
 // status describes a network that the answers have prevented.
 func (f findings) status(d Definition) NetworkStatus {
-	n := NetworkStatus{Name: d.Name, Range: d.Range, Containers: []ContainerStatus{}}
+	n := NetworkStatus{Name: d.Name, Range: d.Range, Removed: true, Containers: []ContainerStatus{}}
 	for _, a := range f.answers {
 		n.Hosts = append(n.Hosts, SegmentStatus{Name: a.Host, Agent: client.MemberAlive, Problem: a.Obstacle})
 	}
@@ -131,7 +131,7 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 		d.Range = inUse
 	} else if len(q.Ranges) > 0 {
 		if d.Range, err = chooseRange(q.Ranges, hosts, f.uses); err != nil {
-			return false, nil, refuse(ctx, c, d.Name, err)
+			return false, nil, refuse(ctx, c, d.Name, NotCreatedError{err, f.status(d)})
 		}
 	}
 	ks, err := c.Keyspace(ctx, HostsKeyspace)

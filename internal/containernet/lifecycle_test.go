@@ -43,8 +43,12 @@ func withTwoHosts(t *testing.T, test func(t *testing.T, a, b *testHost)) {
 // expectRefusal checks that the creation of a network fails with that text, and leaves no network.
 func (h *testHost) expectRefusal(d Definition, o CreateOptions, text string) {
 	h.t.Helper()
-	if _, err := h.createAndWait(d, o); !errors.Is(err, client.ErrConflict) || !strings.Contains(err.Error(), text) {
+	_, err := h.createAndWait(d, o)
+	if !errors.Is(err, client.ErrConflict) || !strings.Contains(err.Error(), text) {
 		h.t.Fatalf("got %v, want a conflict with %q", err, text)
+	}
+	if refusal, _ := errors.AsType[NotCreatedError](err); refusal.Status.Name != d.Name {
+		h.t.Errorf("%v: there is no status to print as JSON", err)
 	}
 	nodetest.Settle(5 * time.Second)
 	if networks, err := Networks(h.t.Context(), h.Node, h.options.Catalog); len(networks) != 1 {

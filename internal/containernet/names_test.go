@@ -202,3 +202,14 @@ func TestOwnNamesAreNotForwarded(t *testing.T) {
 		}
 	}
 }
+
+// With --dns-containers-first, only generated names yield to public ones.
+func TestChosenAliasIsNotGenerated(t *testing.T) {
+	c, _, shop, _ := testResolver()
+	c.register(Container{Name: "db", Network: "shop", Addr: shop(2)}, Container{Name: "web", Aliases: []string{"web.shop"}, Network: "shop", Addr: shop(3)})
+	for name, want := range map[string]bool{"db.shop": true, "web.shop": false} {
+		if got := c.aliases.Load().generated(name); got != want {
+			t.Errorf("generated(%s) = %v, want %v", name, got, want)
+		}
+	}
+}

@@ -82,8 +82,7 @@ func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening f
 			return catalog.aliased(name, from)
 		},
 		ForwardFirst: func(name string) bool {
-			_, generated := catalog.aliases.Load().own[name] // NAME.NETWORK, which no user has chosen
-			return generated || r.forwardsFirst(name)
+			return catalog.aliases.Load().generated(name) || r.forwardsFirst(name)
 		},
 		Forwarders: func() []netip.AddrPort {
 			if len(r.Forwarders) > 0 {
