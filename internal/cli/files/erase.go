@@ -37,7 +37,8 @@ type erasure struct {
 	path   string
 	opts   PublishOptions
 	Erased
-	quoting []string // the keys of records whose command output may quote the path
+	quoting []string    // the keys of records whose command output may quote the path
+	orphans []plan.Hash // the other chunks of deleted pushes among those records, which no later erasure could find
 
 	rest   map[string]plan.Index // by the ID of each retained push that has the path: its other files
 	doomed map[plan.Hash]bool    // the chunks of the path
@@ -133,6 +134,11 @@ func (e *erasure) search(ctx context.Context, pushes plan.History) error {
 	if len(e.rest)+len(e.doomed) == 0 {
 		return &usererr.Error{Text: fmt.Sprintf("no push of %s has that path; give it relative to the pushed directory", e.addr), Cause: client.ErrNotFound}
 	}
+	for _, h := range e.orphans {
+		if _, shared := e.needed[h]; !shared {
+			e.doomed[h] = true
+		}
+	}
 	twins := make(map[string]bool)
 	for _, h := range slices.Sorted(maps.Keys(e.doomed)) {
 		if name, shared := e.needed[h]; shared {
@@ -222,6 +228,7 @@ func (e *erasure) searchDeleted(ctx context.Context, key string, when client.Mom
 	}
 	if rest := e.doom(index); len(rest.Files) < len(index.Files) && p.Reason != "" {
 		e.quoting = append(e.quoting, key)
+		e.orphans = append(e.orphans, rest.Hashes()...)
 	}
 	return nil
 }
@@ -267,7 +274,7 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	result, err := e.Publish(ctx, draft, e.opts)
 	if errors.As(err, new(rejectedError)) {
 		err = fmt.Errorf("%w; if the hosts need the path, first push files that work without it", err)
-		return errors.Join(err, e.pushAgain(ctx, current))
+		return errors.Join(err, e.pushAgain(ctx, current, result.Push))
 	}
 	e.Push = result.Push.ID
 	for _, h := range draft.snap.Hosts {
@@ -280,14 +287,18 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	return err
 }
 
-// pushAgain makes the files of p current again, so that new hosts do not meet a rejected push.
-func (e *erasure) pushAgain(ctx context.Context, p plan.Push) error {
+// pushAgain makes the files of p current again, so that new hosts do not meet a rejected push. It does
+// nothing if a newer push has replaced that one.
+func (e *erasure) pushAgain(ctx context.Context, p, rejected plan.Push) error {
 	content, _, err := e.Load(ctx, p.ID)
 	if err != nil {
 		return err
 	}
 	draft, err := e.Prepare(ctx, content, DraftOptions{})
-	if err == nil {
+	if err != nil {
+		return err
+	}
+	if _, replaced := draft.snap.Pushes.Successor(rejected, time.Now()); !replaced {
 		_, err = e.Publish(ctx, draft, e.opts)
 	}
 	return err

@@ -123,3 +123,49 @@ func TestEraseCoversOutputAndReplacesAFailedPush(t *testing.T) {
 		must(t, erase("sub")) // the erased records do not disturb the search
 	})
 }
+
+// Erasing the record of a deleted push also erases the only way to find its other files.
+func TestEraseLeavesNoUnfindableSecret(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1})}
+		f.addHosts(f.agents...)
+		h, store := f.hosts[0], f.store(f.agents[0])
+		defer h.kill()
+		nodetest.Settle(10 * time.Second)
+		bad := f.startPush(h.Machine, tree{"key": "secret", "verdict": "fail check"}, "100%", pushOptions{})
+		wantError(t, bad.wait(), "syntax error")
+		nodetest.Settle(time.Second)
+		then := client.Moment{At: time.Now()}
+		f.push(h.Machine, v1)
+		nodetest.Settle(time.Second)
+		must(t, store.delete(t.Context(), site.pushKey(bad.Push.ID)))
+		nodetest.Settle(time.Second)
+
+		_, err := store.Erase(t.Context(), h.Node, "verdict", PublishOptions{Wait: time.Minute, Progress: func(string) {}})
+		must(t, err)
+		nodetest.Settle(20 * time.Second)
+		if past, _ := h.Node.GetAt(t.Context(), site.Keyspace, site.chunkKey(plan.Sum([]byte("secret"))), then); past.Entry != nil {
+			t.Errorf("the history still has %q", past.Entry.Value)
+		}
+		f.await(v1, h)
+	})
+}
+
+func TestRejectedErasureSparesANewerPush(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1})}
+		m := f.agents[0]
+		for _, contents := range []string{"former", "rejected", "newer"} {
+			f.push(m, tree{"a": contents})
+		}
+		e := erasure{Store: f.store(m), opts: PublishOptions{Wait: time.Minute, Progress: func(string) {}}}
+		before, err := e.Snapshot(t.Context())
+		must(t, err)
+		must(t, e.pushAgain(t.Context(), before.Pushes[2], before.Pushes[1]))
+		after, err := e.Snapshot(t.Context())
+		must(t, err)
+		if got, want := after.Pushes[0].ID, before.Pushes[0].ID; got != want {
+			t.Errorf("the newest push is %s, want %s", got, want)
+		}
+	})
+}

@@ -23,12 +23,12 @@ func (s *syncer) repair(ctx context.Context) {
 		}
 		// The service may have loaded the edit. An edit that returns at once may be the service's
 		// own, and another reload would repeat it.
-		restored := s.restored || len(missing) > 0
+		restored := err == nil && (s.restored || len(missing) > 0)
 		if s.Disk.Copy && restored && !s.justRepaired {
 			s.reloadErr = s.reload(ctx)
 		}
 		s.justRepaired = restored
-		s.restored = false
+		s.restored = s.restored && err != nil
 	}
 	s.hashFiles()
 	if s.conn != nil {
