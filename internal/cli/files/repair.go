@@ -16,24 +16,30 @@ func (s *syncer) repair(ctx context.Context) {
 	s.repairAt = time.Now().Add(repairEvery/2 + rand.N(repairEvery)) // random, so that few hosts repair at once
 	if !s.dir.State().Switching {
 		s.note("renew the stored files", s.renewTree(ctx))
-		missing, err := s.dir.Repair()
-		s.note("restore the files", err)
-		if len(missing) > 0 {
-			s.Logger.Warn("restored files that were deleted on this host", "files", plan.ListNames(missing))
-		}
-		// The service may have loaded the edit. An edit that returns at once may be the service's
-		// own, and another reload would repeat it.
-		restored := err == nil && (s.restored || len(missing) > 0)
-		if s.Disk.Copy && restored && !s.justRepaired {
-			s.reloadErr = s.reload(ctx)
-		}
-		s.justRepaired = restored
-		s.restored = s.restored && err != nil
+		s.note("restore the files", s.restoreFiles(ctx))
 	}
 	s.hashFiles()
 	if s.conn != nil {
 		s.note("repair the chunks", s.repairChunks(ctx))
 	}
+}
+
+// restoreFiles undoes edits and deletions. With Copy, it then reloads, because the service may have loaded them.
+func (s *syncer) restoreFiles(ctx context.Context) error {
+	missing, err := s.dir.Repair()
+	if len(missing) > 0 {
+		s.restored = true
+		s.Logger.Warn("restored files that were deleted on this host", "files", plan.ListNames(missing))
+	}
+	switch {
+	case err != nil || !s.Disk.Copy:
+	case !s.restored:
+		s.repairReload = retryTimer{}
+	case !time.Now().Before(s.repairReload.retryAt):
+		s.reloadErr = s.reload(ctx)
+		s.repairReload.postpone(idleEvery, time.Hour) // the service itself may edit a file at each reload
+	}
+	return err
 }
 
 // renewTree downloads the live push again if the host's copy of it is inexact; see [livedir.Dir.Renew].

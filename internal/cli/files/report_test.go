@@ -3,6 +3,7 @@
 package files
 
 import (
+	"errors"
 	"fmt"
 	"net/http/httptest"
 	"os"
@@ -101,5 +102,44 @@ func TestReplacementTakesOverItsName(t *testing.T) {
 		must(t, predecessor.Close())
 		nodetest.Settle(2 * idleEvery)
 		f.wantStatus(`^a1 ok \n$`)
+	})
+}
+
+func TestEveryRepairIsReloaded(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.copies = true
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		edit := func() { must(t, os.WriteFile(filepath.Join(h.dir, "a"), []byte("edit"), 0o644)) }
+		for range 2 {
+			edit()
+			must(t, h.reload(t.Context(), h.dir))
+			f.await(v1, h)
+		}
+
+		for range 40 {
+			edit()
+			nodetest.Settle(repairEvery / 2)
+		}
+		h.kill()
+		if n := len(h.loaded); n > 12 {
+			t.Errorf("constant edits have caused %d reloads in ten minutes", n)
+		}
+	})
+}
+
+func TestReloadFollowsAPartialRepair(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.copies = true
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		sub, moved := filepath.Join(h.dir, "sub"), filepath.Join(t.TempDir(), "sub")
+		must(t, errors.Join(os.Remove(filepath.Join(h.dir, "a")), os.Rename(sub, moved), os.Symlink(moved, sub), h.reload(t.Context(), h.dir)))
+		nodetest.Settle(time.Minute)
+		f.wantStatus("sub is a link")
+		must(t, errors.Join(os.Remove(sub), os.Rename(moved, sub)))
+		f.await(v1, h)
 	})
 }

@@ -12,19 +12,24 @@ import (
 
 // A setback is the reason why the host does not run a push.
 type setback struct {
-	push    plan.Push
-	reason  string
-	failed  bool          // false if only chunks are missing
-	delay   time.Duration // before the next attempt; zero if there is none
-	retryAt time.Time
+	push   plan.Push
+	reason string
+	failed bool // false if only chunks are missing
+	retryTimer
 	// serviceDown means that the previous files did not reload either, so the push may be innocent.
 	// It gets one more attempt, as soon as they do.
 	serviceDown bool
 }
 
-func (b *setback) postpone(least, most time.Duration) {
-	b.delay = backoff.Next(b.delay, least, most)
-	b.retryAt = time.Now().Add(b.delay)
+// A retryTimer schedules attempts with exponential backoff.
+type retryTimer struct {
+	delay   time.Duration // before the next attempt; zero if there is none
+	retryAt time.Time
+}
+
+func (r *retryTimer) postpone(least, most time.Duration) {
+	r.delay = backoff.Next(r.delay, least, most)
+	r.retryAt = time.Now().Add(r.delay)
 }
 
 // skips reports whether a push is out of the question for now.
@@ -47,7 +52,7 @@ func (s *syncer) attempt(ctx context.Context, p plan.Push) {
 	switch {
 	case err == nil:
 		delete(s.setbacks, p.ID)
-		s.justRepaired = false
+		s.repairReload = retryTimer{}
 		s.applied++
 		s.Logger.Info("applied a push", "push", cmp.Or(p.ID, "none"), "files", p.Files)
 	case ctx.Err() == nil:
@@ -58,7 +63,7 @@ func (s *syncer) attempt(ctx context.Context, p plan.Push) {
 // setBack records why a push cannot run, and schedules the next attempt if that is harmless.
 func (s *syncer) setBack(p plan.Push, err error) {
 	last, live := s.setbacks[p.ID], s.dir.State().Live
-	b := setback{push: p, reason: truncate(err.Error()), failed: true, delay: last.delay, serviceDown: last.serviceDown}
+	b := setback{push: p, reason: truncate(err.Error()), failed: true, retryTimer: retryTimer{delay: last.delay}, serviceDown: last.serviceDown}
 	nothingToLose := live.ID == "" && (!s.dir.Adopted() || s.reloadErr != nil)
 	switch {
 	case errors.As(err, new(incompleteError)):

@@ -61,7 +61,7 @@ type syncer struct {
 	repairAt     time.Time
 	reloadErr    error             // of a return to an earlier push, which happens regardless
 	restored     bool              // files were restored since the last reload
-	justRepaired bool              // the last repair of the live push has restored files
+	repairReload retryTimer        // delays the reloads of consecutive repairs
 	unchecked    string            // the last push that went live despite its check
 	discarded    string            // describes the last edit that was discarded, until the next push
 	problems     map[string]string // the last error of each activity, so that it is logged once
