@@ -37,8 +37,8 @@ type erasure struct {
 	path   string
 	opts   PublishOptions
 	Erased
-	quoting []string    // the keys of records whose command output may quote the path
-	orphans []plan.Hash // the other chunks of deleted pushes among those records, which no later erasure could find
+	quoting map[string]bool // the keys of records whose command output may quote the path
+	orphans []plan.Hash     // the other chunks of deleted pushes among those records, which no later erasure could find
 
 	rest   map[string]plan.Index // by the ID of each retained push that has the path: its other files
 	doomed map[plan.Hash]bool    // the chunks of the path
@@ -48,7 +48,7 @@ type erasure struct {
 // Erase removes a file or subdirectory from the hosts and from all pushes, and makes the nodes erase
 // its contents. It changes no earlier push until the reachable hosts run without the path.
 func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o PublishOptions) (Erased, error) {
-	e := &erasure{Store: s, eraser: eraser, path: path, opts: o, rest: make(map[string]plan.Index), doomed: make(map[plan.Hash]bool), needed: make(map[plan.Hash]string)}
+	e := &erasure{Store: s, eraser: eraser, path: path, opts: o, quoting: make(map[string]bool), rest: make(map[string]plan.Index), doomed: make(map[plan.Hash]bool), needed: make(map[plan.Hash]string)}
 	snap, err := s.wholeSnapshot(ctx)
 	if err == nil {
 		err = e.search(ctx, snap.Pushes)
@@ -62,23 +62,23 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 	if err != nil {
 		return e.Erased, fmt.Errorf("%s was not erased: %w", path, err)
 	}
-	// The records go last, so that a repetition finds the chunks. Until then, a host may upload one again.
-	if err = e.eraseChunks(ctx, false); err == nil {
+	// The records go last, so that a repetition finds what they refer to. Until then, a host may
+	// upload a chunk or report its output again.
+	if err = e.eraseContents(ctx, false); err == nil {
 		err = e.rewritePushes(ctx)
 	}
 	if err == nil {
-		err = e.eraseChunks(ctx, true)
+		err = e.eraseContents(ctx, true)
 	}
-	if err == nil {
-		err = e.eraseOutput(ctx)
-	}
+	e.Keys = append(e.Keys, slices.Sorted(maps.Keys(e.quoting))...)
 	if err != nil {
 		return e.Erased, fmt.Errorf("%s is only partly erased: %w; repeat the command", path, err)
 	}
 	return e.Erased, nil
 }
 
-func (e *erasure) eraseChunks(ctx context.Context, onlyStored bool) error {
+// eraseContents erases the chunks of the path, and the output that may quote them.
+func (e *erasure) eraseContents(ctx context.Context, onlyStored bool) error {
 	for _, key := range e.Keys {
 		if _, err := e.get(ctx, key); onlyStored && errors.Is(err, client.ErrNotFound) {
 			continue
@@ -90,7 +90,7 @@ func (e *erasure) eraseChunks(ctx context.Context, onlyStored bool) error {
 			return err
 		}
 	}
-	return nil
+	return e.eraseOutput(ctx)
 }
 
 // eraseOutput erases what failed commands have printed, from withdrawn pushes and from all reports.
@@ -98,16 +98,24 @@ func (e *erasure) eraseOutput(ctx context.Context) error {
 	snap, err := e.Snapshot(ctx)
 	for _, h := range snap.reports() {
 		key := e.addr.reportKey(h.Name)
-		e.quoting = append(e.quoting, key)
+		e.quoting[key] = true
 		if h.Format != 0 && h.Reason+h.Unhealthy+h.Warning != "" { // a running host writes again what still applies
 			h.Reason, h.Unhealthy, h.Warning = "", "", ""
 			err = errors.Join(err, e.put(ctx, key, h.Encode(), &client.PutOptions{TTL: reportTTL, HideSiblings: true}))
 		}
 	}
-	for i := 0; i < len(e.quoting) && err == nil; i++ {
-		err = e.erasePast(ctx, e.quoting[i])
+	for _, p := range snap.Pushes {
+		if _, hasPath := e.rest[p.ID]; hasPath && p.Reason != "" {
+			e.quoting[e.addr.pushKey(p.ID)] = true
+			p.Reason, p.Revision = "erased", p.Revision+1
+			err = errors.Join(err, e.putPush(ctx, p))
+		}
 	}
-	e.Keys = append(e.Keys, e.quoting...)
+	for _, key := range slices.Sorted(maps.Keys(e.quoting)) {
+		if err == nil {
+			err = e.erasePast(ctx, key)
+		}
+	}
 	return err
 }
 
@@ -131,7 +139,8 @@ func (e *erasure) search(ctx context.Context, pushes plan.History) error {
 	if len(e.rest)+len(e.doomed) == 0 && e.Unsearched != nil {
 		return e.Unsearched
 	}
-	if len(e.rest)+len(e.doomed) == 0 {
+	repeated := slices.ContainsFunc(pushes, func(p plan.Push) bool { return p.Erased == e.path })
+	if len(e.rest)+len(e.doomed) == 0 && !repeated {
 		return &usererr.Error{Text: fmt.Sprintf("no push of %s has that path; give it relative to the pushed directory", e.addr), Cause: client.ErrNotFound}
 	}
 	for _, h := range e.orphans {
@@ -227,7 +236,7 @@ func (e *erasure) searchDeleted(ctx context.Context, key string, when client.Mom
 		return err
 	}
 	if rest := e.doom(index); len(rest.Files) < len(index.Files) && p.Reason != "" {
-		e.quoting = append(e.quoting, key)
+		e.quoting[key] = true
 		e.orphans = append(e.orphans, rest.Hashes()...)
 	}
 	return nil
@@ -337,9 +346,6 @@ func (e *erasure) rewritePushes(ctx context.Context) error {
 func (e *erasure) rewrite(ctx context.Context, p plan.Push, id string) error {
 	e.Rewritten++
 	oldKey := e.addr.pushKey(p.ID)
-	if p.Reason != "" {
-		p.Reason, e.quoting = "erased", append(e.quoting, oldKey)
-	}
 	content, err := e.contentOf(ctx, e.rest[p.ID])
 	if errors.Is(err, errMissingChunk) || len(e.rest[p.ID].Files) == 0 {
 		return e.delete(ctx, oldKey)

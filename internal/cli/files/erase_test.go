@@ -169,3 +169,45 @@ func TestRejectedErasureSparesANewerPush(t *testing.T) {
 		}
 	})
 }
+
+// withoutHistory is an Eraser that finds no deleted push, as in a keyspace whose history is off.
+type withoutHistory struct{ Eraser }
+
+func (withoutHistory) ChangesSince(context.Context, string, string, client.PastOptions) (client.Past, error) {
+	return client.Past{}, nil
+}
+
+func TestEraseCanBeRepeatedWithoutHistory(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1})}
+		f.addHosts(f.agents...)
+		h, store := f.hosts[0], f.store(f.agents[0])
+		defer h.kill()
+		nodetest.Settle(10 * time.Second)
+		f.push(h.Machine, v1)
+		o := PublishOptions{Wait: time.Minute, Progress: func(string) {}}
+		for failAt := 1; ; failAt++ {
+			bad := f.startPush(h.Machine, tree{"a": "1", "verdict": "fail check"}, "100%", pushOptions{})
+			wantError(t, bad.wait(), "syntax error")
+			nodetest.Settle(time.Second)
+			then, calls := client.Moment{At: time.Now()}, 0
+			eraser := faultyEraser{Eraser: withoutHistory{h.Node}, beforeErase: func() error {
+				if calls++; calls == failAt {
+					return client.ErrTimeout
+				}
+				return nil
+			}}
+			if _, err := store.Erase(t.Context(), eraser, "verdict", o); err == nil {
+				return
+			}
+			_, err := store.Erase(t.Context(), eraser, "verdict", o)
+			must(t, err)
+			nodetest.Settle(20 * time.Second)
+			for _, key := range []string{site.pushKey(bad.Push.ID), site.reportKey("a1")} {
+				if past, _ := h.Node.GetAt(t.Context(), site.Keyspace, key, then); past.Entry != nil {
+					t.Errorf("after a failure of call %d, the node still has %s", failAt, past.Entry.Value)
+				}
+			}
+		}
+	})
+}
