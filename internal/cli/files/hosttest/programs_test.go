@@ -30,7 +30,9 @@ func TestDebianNginx(t *testing.T) {
 	}
 	newKey("live", "first")
 	s.write("live/conf.d/tls.conf", "server { listen 443 ssl; ssl_certificate /etc/nginx/tls.crt; ssl_certificate_key /etc/nginx/tls.key; return 200; }")
+	s.write("live/conf.d/log.conf", "access_log /etc/nginx/logs/access.log;")                   // "nginx -t" opens it for writing
 	s.sh("cp -a live/. src; cp -a live second; chown www-data live/tls.key; rm src/mime.types") // the host keeps a file of its own
+	s.sh("mkdir live/logs")
 	s.start("nginx", "-g", "daemon off;")
 	s.await("CN=first", get("https://127.0.0.1/"))
 	s.repeat("requests", func() error {
@@ -47,7 +49,7 @@ func TestDebianNginx(t *testing.T) {
 	s.sync("", "web-1", "/etc/nginx", "--check", "nginx -t", "--reload", "nginx -s reload")
 	s.sync("", "web-2", s.dir+"/second")
 	must(t, s.push("--stages", "1,100%"))
-	s.sh("diff -r --no-dereference -x mime.types src live; cmp src/tls.key state/nginx-*/originals/*/tls.key")
+	s.sh("diff -r --no-dereference -x mime.types -x logs src live; cmp src/tls.key state/nginx-*/originals/*/tls.key")
 
 	s.sh("echo 'retrun 200;' >>src/sites-available/default")
 	if err := s.push("--stages", "1,100%"); !strings.Contains(fmt.Sprint(err), `stage 1: it failed on web-1: the check failed`) {
@@ -105,6 +107,26 @@ func TestCheckWithoutPrivileges(t *testing.T) {
 			must(t, s.push())
 			if got := s.sh("stat -c '%a %u' live/new live/new/b"); got != "750 65534\n640 65534" {
 				t.Errorf("got %q", got)
+			}
+		})
+	}
+}
+
+func TestCheckCannotChangeTheHostsFiles(t *testing.T) {
+	requireRoot(t)
+	for name, wrapper := range map[string]string{"root": "", "user": asNobody} {
+		t.Run(name, func(t *testing.T) {
+			s := newSite(t, "setpriv", "unshare")
+			if err := exec.Command("/bin/sh", "-c", wrapper+" unshare -rm true").Run(); err != nil {
+				t.Skip("SKIPPED, NOT TESTED: no mount namespace:", err)
+			}
+			s.sh("mkdir live/large; truncate -s 1G live/large/file; echo own | tee live/own live/large/own src/a; chown -R 65534:65534 live state")
+			s.sync(wrapper, "web", s.dir+"/live", "--check", "echo check >own && grep own large/own && echo check >large/own")
+			if err := s.push(); !strings.Contains(fmt.Sprint(err), "large/own: Read-only") {
+				t.Errorf("the push returned %v", err)
+			}
+			if got := s.sh("cat live/own live/large/own"); got != "own\nown" {
+				t.Errorf("the host's files have %q", got)
 			}
 		})
 	}

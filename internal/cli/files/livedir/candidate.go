@@ -51,7 +51,8 @@ func linkInside(top, name, target string) (rest string, inside bool) {
 // A preview adds the host's entries to a candidate; see [Dir.Candidate].
 type preview struct {
 	dir, candidate *os.Root
-	top            string // the resolved path of dir
+	top            string      // the resolved path of dir
+	budget         *copyBudget // nil in the layout of links, which copies nothing
 }
 
 // withPreview calls fill for the candidate at a path of the store, and returns its absolute path.
@@ -65,7 +66,7 @@ func (s *store) withPreview(name string, fill func(preview) error) (string, erro
 		return "", err
 	}
 	defer candidate.Close()
-	return filepath.Join(s.location, name), s.steps(func() error { return fill(preview{s.dir, candidate, top}) })
+	return filepath.Join(s.location, name), s.steps(func() error { return fill(preview{dir: s.dir, candidate: candidate, top: top}) })
 }
 
 // addLink adds a link that leads into the candidate if target leads into the directory.
@@ -78,18 +79,27 @@ func (p preview) addLink(name, target string) (err error) {
 	return p.candidate.Symlink(target, name)
 }
 
-// addForeign adds an entry of the host. It recreates a directory only if a link there must be redirected.
+// addForeign adds an entry of the host. Beyond the budget, it recreates a directory only if a link
+// there must be redirected.
 func (p preview) addForeign(name string) error {
 	if target, err := p.dir.Readlink(name); err == nil {
 		return p.addLink(name, target)
 	}
+	if p.budget != nil && p.budget.reserve(p.dir, name) {
+		return p.addCopy(name)
+	}
 	if !p.leadsToSiblings(name) {
-		return p.candidate.Symlink(filepath.Join(p.dir.Name(), name), name)
+		return p.addReference(name)
 	}
 	if err := p.add(name, inspect(p.dir, name), nil); err != nil {
 		return err
 	}
 	return p.addChildren(name, nil)
+}
+
+// addReference adds a link to the live entry of the host.
+func (p preview) addReference(name string) error {
+	return p.candidate.Symlink(filepath.Join(p.dir.Name(), name), name)
 }
 
 // addChildren adds the entries in a directory of the host, except for the listed paths.
@@ -176,6 +186,7 @@ func (c *copies) candidate(id string) (string, error) {
 	}
 	after := t.outcome()
 	return c.withPreview(candidatePath, func(p preview) error {
+		p.budget = &copyBudget{entries: maxCopiedEntries, bytes: maxCopiedBytes}
 		err := p.addChildren(".", after)
 		for _, name := range after.paths() {
 			if err == nil && after[name].Kind != absent {

@@ -356,3 +356,16 @@ func TestOwnerOutlastsARemoval(t *testing.T) {
 		t.Errorf("got %+v", e)
 	}
 }
+
+func TestWritesToTheCandidateSpareTheHostsFiles(t *testing.T) {
+	host := picture{"own": "600 secret", "logs/error": "644 1", "shared/own": "644 1", "link": "-> own"}
+	b := newBed(t, host)
+	must(t, b.start(true))
+	candidate, err := b.stage("a", picture{"shared/pushed": "644 1"})
+	must(t, err)
+	b.checkSecrets()
+	for name := range merge(host, picture{"logs/new": ""}) {
+		must(t, os.WriteFile(filepath.Join(candidate, name), []byte("from the check"), 0o644))
+	}
+	b.want(host)
+}

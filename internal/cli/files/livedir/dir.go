@@ -172,8 +172,8 @@ func (d *Dir) Build(id string, index plan.Index, chunks plan.Chunks, previous Co
 func (d *Dir) Conflicts(id string) error { return d.layout.conflicts(id) }
 
 // Candidate returns the absolute path of a directory that looks as this one will after the switch to
-// a tree. An entry of the host appears there as a link to its absolute path, and a link into the
-// directory leads into the candidate. The candidate lasts until Prune.
+// a tree. An entry of the host appears there as a link to its absolute path, unless the layout of copies
+// can copy it. A link into the directory leads into the candidate. The candidate lasts until Prune.
 func (d *Dir) Candidate(id string) (string, error) {
 	if err := d.Conflicts(id); err != nil {
 		return "", err

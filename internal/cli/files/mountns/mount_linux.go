@@ -16,7 +16,7 @@ import (
 const helperName = "meshkv-mount"
 
 // Wrap changes cmd, whose SysProcAttr must be set, so that it sees candidate at dir. Each link in the
-// candidate that leads to the same name in dir is replaced with a mount of that entry, so a candidate
+// candidate that leads to the same name in dir is replaced with a read-only mount of that entry, so a candidate
 // serves one command. A user other than root also gets a user namespace, with the same IDs.
 func Wrap(cmd *exec.Cmd, candidate, dir string) {
 	cmd.Args = append([]string{helperName, candidate, dir, cmd.Path}, cmd.Args...)
@@ -72,7 +72,7 @@ func mount(candidate, dir string) error {
 	return bind(candidate, dir)
 }
 
-// mountTarget replaces a link with a mount of its target.
+// mountTarget replaces a link with a read-only mount of its target.
 func mountTarget(link, target string) error {
 	if err := os.Remove(link); err != nil {
 		return err
@@ -90,7 +90,27 @@ func mountTarget(link, target string) error {
 	if err != nil {
 		return err
 	}
-	return bind(target, link)
+	if err := bind(target, link); err != nil {
+		return err
+	}
+	if err := makeReadOnly(link); err != nil {
+		return fmt.Errorf("make the mount of %s read-only: %w", target, err)
+	}
+	return nil
+}
+
+// makeReadOnly protects a bind mount and, from Linux 5.12 on, the mounts below it.
+func makeReadOnly(name string) error {
+	err := unix.MountSetattr(unix.AT_FDCWD, name, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
+	if !errors.Is(err, unix.ENOSYS) {
+		return err
+	}
+	var stat unix.Statfs_t
+	if err := unix.Statfs(name, &stat); err != nil {
+		return err
+	}
+	locked := uintptr(stat.Flags) & (unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC) // a user namespace may not clear these
+	return unix.Mount("", name, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|locked, "")
 }
 
 func bind(source, target string) error {
