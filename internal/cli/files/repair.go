@@ -145,3 +145,12 @@ func (s *syncer) reopenIfDeleted() error {
 	s.Logger.Warn("the directory or its stored files were deleted on this host; restoring them", "dir", s.dir.Path())
 	return nil
 }
+
+// saveMode only logs a failure, because the layout of links does not require a state directory.
+func (s *syncer) saveMode() {
+	err := s.dir.SaveMode()
+	if err != nil && s.modeErr == nil {
+		s.Logger.Warn("cannot save the mode of the directory, so it is lost if the directory is deleted while sync is stopped; check --copy-state", "err", err)
+	}
+	s.modeErr = err
+}

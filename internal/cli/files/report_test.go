@@ -143,3 +143,24 @@ func TestReloadFollowsAPartialRepair(t *testing.T) {
 		f.await(v1, h)
 	})
 }
+
+func TestModeOutlastsADeletionWhileSyncIsStopped(t *testing.T) {
+	runLayouts(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		for _, mode := range []os.FileMode{0o700, 0o755} {
+			must(t, os.Chmod(h.dir, mode))
+			nodetest.Settle(2 * idleEvery)
+			h.kill()
+			must(t, os.RemoveAll(h.dir))
+			h.start()
+			f.await(v1, h)
+			info, err := os.Stat(h.dir)
+			must(t, err)
+			if got := info.Mode().Perm(); got != mode {
+				t.Errorf("got the mode %o, want %o", got, mode)
+			}
+		}
+	})
+}

@@ -62,6 +62,7 @@ type syncer struct {
 	reloadErr    error             // of a return to an earlier push, which happens regardless
 	restored     bool              // files were restored since the last reload
 	repairReload retryTimer        // delays the reloads of consecutive repairs
+	modeErr      error             // of the last saveMode
 	unchecked    string            // the last push that went live despite its check
 	discarded    string            // describes the last edit that was discarded, until the next push
 	problems     map[string]string // the last error of each activity, so that it is logged once
@@ -78,6 +79,7 @@ func Sync(ctx context.Context, o SyncOptions) (err error) {
 		return err
 	}
 	defer s.dir.Close()
+	defer s.saveMode()
 	defer s.disconnect()
 	s.Logger.Info("syncing a directory", "dir", s.dir.Path(), "state", s.dir.Location())
 	s.note("restore the files", s.resume())
@@ -108,6 +110,7 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 		s.report(ctx)
 		return idleEvery
 	}
+	s.saveMode()
 	if s.dir.State().Switching {
 		s.note("return to the live push", s.revert(ctx))
 	}

@@ -226,8 +226,8 @@ func TestRecreatedDirectoryKeepsItsMode(t *testing.T) {
 		must(t, b.apply("a", picture{"key": "644 secret"}))
 		b.onStep = b.checkSecrets
 		must(t, errors.Join(os.RemoveAll(b.dir), b.Reopen(), b.apply("b", picture{"key": "644 secret"})))
+		must(t, errors.Join(b.SaveMode(), os.RemoveAll(b.dir), b.start(b.opts.Copy), b.apply("c", picture{"key": "644 secret"})))
 		if b.opts.Copy {
-			must(t, errors.Join(os.RemoveAll(b.dir), b.start(true)))
 			must(t, errors.Join(os.RemoveAll(b.dir), os.Mkdir(b.dir, 0o755), b.start(true)))
 			b.want(picture{"key": "644 secret"})
 		}

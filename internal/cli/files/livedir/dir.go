@@ -20,8 +20,8 @@ import (
 type Options struct {
 	// Copy selects the layout of ordinary files.
 	Copy bool
-	// StateDir has a store for each directory in that layout. Without Copy, Open only looks there
-	// for a directory to change over, and StateDir may be empty.
+	// StateDir has a store for each directory in that layout. Without Copy, it serves only a
+	// change-over and [Dir.SaveMode], and may be empty.
 	StateDir string
 	// OnDiscard, if set, is called when an edited file is replaced, and saved at savedAs.
 	OnDiscard func(name, savedAs string)
@@ -38,6 +38,7 @@ type layout interface {
 	repair() (restored []string, err error)
 	shows(f plan.File) bool
 	eraseSaved(top string, spared func(id string) bool) error
+	saveMode(top entry) error
 	adopted() bool
 	// current returns the ID of the tree that was last made visible, or "".
 	current() string
@@ -57,7 +58,7 @@ func Open(dir, source string, o Options) (d *Dir, err error) {
 		return nil, err
 	}
 	_, statErr := os.Stat(dir)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, defaultMode); err != nil {
 		return nil, err
 	}
 	root, err := os.OpenRoot(dir)
@@ -76,7 +77,7 @@ func Open(dir, source string, o Options) (d *Dir, err error) {
 	if o.Copy {
 		err = opening.useCopies(root, source, &o, statErr != nil)
 	} else {
-		err = opening.useLinks(root, source, &o)
+		err = opening.useLinks(root, source, &o, statErr != nil)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
@@ -96,7 +97,7 @@ func (d *Dir) useCopies(root *os.Root, source string, o *Options, created bool) 
 	return changeToCopies(c)
 }
 
-func (d *Dir) useLinks(root *os.Root, source string, o *Options) error {
+func (d *Dir) useLinks(root *os.Root, source string, o *Options, created bool) error {
 	c, err := openFormerCopies(root, source, o)
 	if err != nil {
 		return err
@@ -109,8 +110,11 @@ func (d *Dir) useLinks(root *os.Root, source string, o *Options) error {
 		return err
 	}
 	d.store, d.layout = l.store, l
-	if c == nil {
-		return nil
+	if created {
+		err = l.restoreMode()
+	}
+	if c == nil || err != nil {
+		return err
 	}
 	return changeToLinks(l, c)
 }

@@ -27,7 +27,10 @@ const (
 //
 //	DIR/conf.d/a.conf -> ../.meshkv/current/conf.d/a.conf
 //	DIR/.meshkv/current -> trees/ID/files
-type links struct{ *store }
+type links struct {
+	*store
+	savedTop entry // what saveMode has last written
+}
 
 func openLinks(dir *os.Root, source string, o *Options) (*links, error) {
 	if err := dir.MkdirAll(plan.StateDir, 0o755); err != nil {
@@ -37,7 +40,7 @@ func openLinks(dir *os.Root, source string, o *Options) (*links, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &links{&store{dir: dir, root: root, location: filepath.Join(dir.Name(), plan.StateDir), perm: 0o755, opts: o}}
+	l := &links{store: &store{dir: dir, root: root, location: filepath.Join(dir.Name(), plan.StateDir), perm: 0o755, opts: o}}
 	if err := l.load(source); err != nil {
 		l.close()
 		return nil, err
