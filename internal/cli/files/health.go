@@ -17,6 +17,9 @@ import (
 // many reload commands only send a signal.
 const settleTime = time.Second
 
+// extensionStep is how often a host that awaits the update of a TTL check extends its stage.
+const extensionStep = 5 * time.Second
+
 // serviceHealth is the state of a service at the host's node. The zero value is healthy.
 type serviceHealth struct {
 	problem    string // why the service is not healthy
@@ -30,10 +33,13 @@ type healthWatch struct {
 	since     time.Time // earlier results do not count
 	probation plan.Probation
 	latest    serviceHealth
-	verified  bool // the live push has passed its probation
+	extraWait time.Duration // see plan.Report.ExtraWaitMs
+	verified  bool          // the live push has passed its probation
 }
 
-func newHealthWatch() healthWatch { return healthWatch{since: time.Now().Add(settleTime)} }
+func newHealthWatch() healthWatch {
+	return healthWatch{since: time.Now().Add(settleTime), extraWait: 2 * settleTime}
+}
 
 func (s *syncer) onProbation() bool {
 	live := s.dir.State().Live
@@ -52,9 +58,12 @@ func (s *syncer) observeHealth(ctx context.Context) {
 	}
 	var err error
 	lastProblem := w.latest.problem
-	w.latest, err = s.readHealth(ctx, live.Service)
+	w.latest, err = s.readHealth(ctx, live)
 	s.note(activity, err)
 	w.verified = false
+	if w.latest.awaitedTTL != "" { // the check is updated or expires within its TTL
+		w.extraWait = time.Since(w.since).Truncate(extensionStep) + 2*extensionStep
+	}
 	switch {
 	case err != nil:
 		w.probation.Interrupt()
@@ -72,15 +81,18 @@ func (s *syncer) observeHealth(ctx context.Context) {
 
 const recheckActivity = "ignore health results from before the reload"
 
-func (s *syncer) readHealth(ctx context.Context, service string) (serviceHealth, error) {
+func (s *syncer) readHealth(ctx context.Context, p plan.Push) (serviceHealth, error) {
 	if s.conn == nil {
 		return serviceHealth{}, errNoConnection
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	local, err := s.conn.services.Recheck(ctx, service, time.Since(s.health.since))
+	local, err := s.conn.services.Recheck(ctx, p.Service, time.Since(s.health.since))
 	if errors.Is(err, client.ErrBadRequest) {
 		s.note(recheckActivity, errors.New("the node runs version 0.5; upgrade it"))
+		local, err = s.conn.services.Local(ctx)
+	} else if !p.ExtendsWait && healthOf(p.Service, local.Instances).awaitedTTL != "" {
+		s.note(recheckActivity, errors.New("the pusher runs version 0.5, which does not wait for a TTL check; upgrade it"))
 		local, err = s.conn.services.Local(ctx)
 	}
 	if errors.Is(err, client.ErrDenied) {
@@ -88,7 +100,7 @@ func (s *syncer) readHealth(ctx context.Context, service string) (serviceHealth,
 	} else if err != nil {
 		return serviceHealth{}, err
 	}
-	return healthOf(service, local.Instances), nil
+	return healthOf(p.Service, local.Instances), nil
 }
 
 // healthOf requires all instances of a service to be passing, except for those in maintenance.

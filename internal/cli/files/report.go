@@ -34,6 +34,7 @@ func (s *syncer) newReport() plan.Report {
 	r := plan.Report{Format: plan.Format, Live: live.ID, Dir: s.dir.Path(), Copy: s.Disk.Copy, Once: s.Once, Modified: len(s.modified), Warning: truncate(s.warning())}
 	if live.State == plan.Staged && live.Service != "" && !s.health.verified {
 		r.Verifying, r.Unhealthy, r.Drained = true, truncate(s.health.latest.problem), s.health.latest.drained
+		r.ExtraWaitMs = s.health.extraWait.Milliseconds()
 	}
 	newest := live
 	for _, b := range s.setbacks {
@@ -51,7 +52,7 @@ func (s *syncer) newReport() plan.Report {
 func (s *syncer) warning() string {
 	var all []string
 	if id := s.health.latest.awaitedTTL; id != "" && s.onProbation() {
-		all = append(all, "the TTL check "+id+" has had no update since the reload; push with a --wait that exceeds the time between its updates")
+		all = append(all, "waiting until the TTL check "+id+" is updated or expires")
 	}
 	if len(s.modified) > 0 {
 		all = append(all, "these files differ from the push: "+plan.ListNames(s.modified))

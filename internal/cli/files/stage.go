@@ -15,6 +15,7 @@ import (
 
 func (p *pusher) runStages(ctx context.Context) error {
 	p.Push.Service, p.Push.HealthyMs = p.draft.opts.Service, p.opts.HealthyFor.Milliseconds()
+	p.Push.ExtendsWait = p.Push.Service != ""
 	for i, hosts := range p.draft.Rollout.Stages {
 		p.opts.Progress(p.draft.Rollout.Describe(i))
 		if err := p.runStage(ctx, len(hosts)); p.refused(err) {
@@ -70,13 +71,30 @@ func (p *pusher) await(ctx context.Context, names []string) (dropped []string, _
 				return dropped, err
 			}
 		}
-		if time.Since(began) >= limit {
+		if limit = p.extend(limit, progress.Pending); time.Since(began) >= limit {
 			return nil, p.describePending(ctx, progress.Pending, limit)
 		}
 		if err := p.idle(ctx, poll.C, progress); err != nil {
 			return nil, err
 		}
 	}
+}
+
+// extend returns the timeout of a stage, raised by the time that its hosts have waited for health results.
+func (p *pusher) extend(limit time.Duration, pending []plan.Host) time.Duration {
+	const noticeable = 3 * extensionStep
+	base := p.opts.Wait + p.opts.HealthyFor
+	for _, h := range pending {
+		if h.Live != p.Push.ID {
+			continue
+		}
+		extra := time.Duration(h.ExtraWaitMs) * time.Millisecond
+		if extra >= noticeable && limit < base+noticeable {
+			p.opts.Progress(h.Name + " waits until a TTL check is updated or expires, which does not count toward --wait")
+		}
+		limit = max(limit, base+extra)
+	}
+	return limit
 }
 
 // A rejectedError means that a host has reported the failure of a push.

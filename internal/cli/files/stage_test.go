@@ -113,15 +113,38 @@ func TestWrongClockIsNamed(t *testing.T) {
 	})
 }
 
-func TestStageWaitsForATTLCheck(t *testing.T) {
+// runWithTTLCheck calls test with a host whose service "web" has a passing check with a TTL of three minutes.
+func runWithTTLCheck(t *testing.T, test func(t *testing.T, f *fleet, m *nodetest.Machine)) {
 	runFleet(t, 1, func(t *testing.T, f *fleet) {
 		f.addHosts(f.agents...)
-		m := f.agents[0]
-		must(t, m.Node.Services().Register(t.Context(), client.Service{Name: "web", Checks: []client.HealthCheck{{TTL: time.Hour, Status: client.CheckPassing}}}, nil))
-		wantError(t, f.startPush(m, v1, "100%", watchWeb).wait(), "TTL check service:web", "--wait")
-		job := f.startPush(m, v1, "100%", pushOptions{Service: "web", HealthyFor: time.Second, Wait: 5 * time.Minute})
-		nodetest.Settle(2 * plan.HealthGrace)
-		must(t, m.Node.Services().UpdateCheck(t.Context(), "service:web", client.CheckPassing, ""))
-		must(t, job.wait())
+		check := client.HealthCheck{TTL: 3 * time.Minute, Status: client.CheckPassing}
+		must(t, f.agents[0].Node.Services().Register(t.Context(), client.Service{Name: "web", Checks: []client.HealthCheck{check}}, nil))
+		test(t, f, f.agents[0])
+	})
+}
+
+func TestStageWaitsForATTLCheck(t *testing.T) {
+	runWithTTLCheck(t, func(t *testing.T, f *fleet, m *nodetest.Machine) {
+		push := func(files tree, status client.CheckStatus) error {
+			job := f.startPush(m, files, "100%", watchWeb)
+			nodetest.Settle(2 * time.Minute)
+			must(t, m.Node.Services().UpdateCheck(t.Context(), "service:web", status, "late result"))
+			return job.wait()
+		}
+		must(t, push(v1, client.CheckPassing))
+		wantError(t, push(v2, client.CheckCritical), "it failed on a1", "late result")
+		must(t, push(v1, client.CheckPassing))
+		wantError(t, f.startPush(m, v2, "100%", watchWeb).wait(), "it failed on a1", "TTL")
+	})
+}
+
+func TestOldPusherNeedsNoUpdateOfATTLCheck(t *testing.T) {
+	runWithTTLCheck(t, func(t *testing.T, f *fleet, m *nodetest.Machine) {
+		p := f.push(m, v1).Push
+		p.ID, p.TimeMs, p.Service, p.HealthyMs = newID(), p.TimeMs+1, "web", 1000
+		p.State, p.Hosts, p.LeaseEndMs = plan.Staged, []string{"a1"}, time.Now().Add(Lease).UnixMilli()
+		must(t, f.store(m).putPush(t.Context(), p))
+		nodetest.Settle(5 * time.Second)
+		f.wantStatus("a1 ok .*the pusher runs version 0.5")
 	})
 }

@@ -24,6 +24,8 @@ type Report struct {
 	Unhealthy string `json:"unhealthy,omitempty"` // while Verifying: why the service is not healthy
 	Drained   bool   `json:"drained,omitempty"`   // while Verifying: the service is in maintenance
 	Expired   string `json:"expired,omitempty"`   // a push that is staged for this host, but abandoned by the host's clock
+	// ExtraWaitMs, while Verifying, extends the timeout of the stage by the wait for health results from after the reload.
+	ExtraWaitMs int64 `json:"extra_wait_ms,omitempty"`
 }
 
 // Encode returns the stored form of r.

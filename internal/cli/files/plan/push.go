@@ -51,6 +51,8 @@ type Push struct {
 	Reason     string   `json:"reason,omitempty"`     // why the push was withdrawn
 
 	Erased string `json:"erased,omitempty"` // a path whose saved copies the hosts must delete
+	// ExtendsWait means that the pusher honors Report.ExtraWaitMs, which version 0.5 does not.
+	ExtendsWait bool `json:"extends_wait,omitempty"`
 }
 
 // Encode returns the stored form of p.
