@@ -63,6 +63,7 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if err := s.dir.Build(p.ID, index, previous.Chunks, previous); err != nil {
 		return err
 	}
+	s.dir.SetOmissions(s.omissions(p))
 	return s.check(ctx, p)
 }
 

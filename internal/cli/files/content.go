@@ -11,9 +11,10 @@ import (
 
 // Content is a set of files in memory, ready to be pushed.
 type Content struct {
-	index  plan.Index
-	chunks plan.Chunks
-	bytes  int64
+	index    plan.Index
+	chunks   plan.Chunks
+	bytes    int64
+	excludes plan.Excludes
 }
 
 // Load returns the files of an earlier push. The ID "" selects the newest complete push that a host
@@ -42,6 +43,8 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	if err != nil {
 		return nil, p, fmt.Errorf("read push %s: %w", p.ID, err)
 	}
+	current, _ := snap.Pushes.Current()
+	c.excludes = current.Excludes.Outside(index) // for the hosts that have missed the current push
 	return c, p, nil
 }
 
@@ -75,5 +78,5 @@ func (s *Store) contentOf(ctx context.Context, index plan.Index) (*Content, erro
 
 // record returns the part of a push record that describes c, and adds the index to the chunks.
 func (c *Content) record() plan.Push {
-	return plan.Push{Format: c.index.Format(), Index: c.chunks.Add(c.index.Encode()), Files: len(c.index.Files), Bytes: c.bytes}
+	return plan.Push{Format: c.index.Format(), Index: c.chunks.Add(c.index.Encode()), Files: len(c.index.Files), Bytes: c.bytes, Excludes: c.excludes}
 }

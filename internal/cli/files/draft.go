@@ -71,6 +71,7 @@ func (s *Store) Prepare(ctx context.Context, content *Content, o DraftOptions) (
 		return nil, err
 	}
 	d.Changes = plan.Changes(d.base, content.index)
+	d.noteExcluded()
 	d.noteOpenModes()
 	d.noteCopyEffects()
 	if err := s.assignHosts(ctx, d); err != nil {
@@ -168,15 +169,43 @@ func unavailablef(format string, args ...any) error {
 	return &usererr.Error{Text: fmt.Sprintf(format, args...), Cause: client.ErrUnavailable}
 }
 
-// checkLayouts compares the files with what the hosts without --copy can write.
-func (d *Draft) checkLayouts() error {
-	var linked, private []string
+// linkedHosts returns the names of the hosts without --copy.
+func (d *Draft) linkedHosts() (names []string) {
 	for _, h := range d.snap.Hosts {
 		if !h.Copy {
-			linked = append(linked, h.Name)
+			names = append(names, h.Name)
 		}
 	}
-	index := d.content.index
+	return names
+}
+
+// noteExcluded explains what happens to the files of the current push that the draft excludes.
+// They count as changes only if a host removes them.
+func (d *Draft) noteExcluded() {
+	var names []string
+	var others []plan.Change
+	for _, c := range d.Changes {
+		if d.content.excludes.Match(c.Path) {
+			names = append(names, c.Path)
+		} else {
+			others = append(others, c)
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	d.Notes = append(d.Notes, "hosts with --copy keep these excluded files as their own, unless you run 'meshkv files erase': "+plan.ListNames(names))
+	if linked := d.linkedHosts(); len(linked) > 0 {
+		d.Notes = append(d.Notes, "warning: these hosts remove the excluded files, because without --copy they only have links into the current push: "+plan.ListNames(linked))
+	} else {
+		d.Changes = others
+	}
+}
+
+// checkLayouts compares the files with what the hosts without --copy can write.
+func (d *Draft) checkLayouts() error {
+	var private []string
+	index, linked := d.content.index, d.linkedHosts()
 	if links := index.NeedsCopy(); len(links) > 0 && len(linked) > 0 {
 		return fmt.Errorf("these symbolic links lead to no file of the push: %s; they need 'files sync --copy', which is missing on %s; replace the links with copies, or pass --exclude",
 			plan.ListNames(links), plan.ListNames(linked))
@@ -220,7 +249,7 @@ func (d *Draft) noteCopyEffects() {
 	if !slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Copy }) {
 		return
 	}
-	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil }) {
+	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil && !d.content.excludes.Match(c.Path) }) {
 		d.Notes = append(d.Notes, "a host that had a removed file before sync adopted it keeps the original in its state directory; 'meshkv files erase' puts it back instead")
 	}
 	if len(d.base.Files) > 0 && !d.base.HasModes() && d.content.index.HasModes() {

@@ -267,6 +267,7 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	if err != nil {
 		return err
 	}
+	content.excludes = current.Excludes
 	draft, err := e.Prepare(ctx, content, DraftOptions{})
 	if err != nil {
 		return err
@@ -283,7 +284,9 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	result, err := e.Publish(ctx, draft, e.opts)
 	if errors.As(err, new(rejectedError)) {
 		err = fmt.Errorf("%w; if the hosts need the path, first push files that work without it", err)
-		return errors.Join(err, e.pushAgain(ctx, current, result.Push))
+		rejected := result.Push
+		rejected.Erased, rejected.Revision = "", rejected.Revision+1 // or the hosts would erase the path with their next push
+		return errors.Join(err, e.putPush(ctx, rejected), e.pushAgain(ctx, current, rejected))
 	}
 	e.Push = result.Push.ID
 	for _, h := range draft.snap.Hosts {

@@ -211,3 +211,34 @@ func TestEraseCanBeRepeatedWithoutHistory(t *testing.T) {
 		}
 	})
 }
+
+func TestExcludedFileStaysUntilItIsErased(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}
+		f.addHosts(f.agents...)
+		h, store := f.hosts[0], f.store(f.agents[0])
+		defer h.kill()
+		nodetest.Settle(10 * time.Second)
+		all, o := tree{"a": "1", ".env": "secret"}, PublishOptions{Wait: time.Minute, Progress: func(string) {}}
+		f.push(h.Machine, all)
+		content, err := ReadDir(writeTree(t, all), ".env")
+		must(t, err)
+		draft, err := store.Prepare(t.Context(), content, DraftOptions{})
+		must(t, err)
+		if len(draft.Changes) > 0 || !strings.Contains(fmt.Sprint(draft.Notes), "keep these excluded files") {
+			t.Errorf("got the changes %v, and the notes %q", draft.Changes, draft.Notes)
+		}
+		_, err = store.Publish(t.Context(), draft, o)
+		must(t, err)
+		f.await(all, h)
+
+		h.failReload.Store(true)
+		_, err = store.Erase(t.Context(), h.Node, ".env", o)
+		wantError(t, err, "was not erased")
+		nodetest.Settle(time.Minute)
+		f.await(all, h)
+		_, err = store.Erase(t.Context(), h.Node, ".env", o)
+		must(t, err)
+		f.await(tree{"a": "1"}, h)
+	})
+}

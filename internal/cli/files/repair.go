@@ -2,7 +2,6 @@ package files
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -63,27 +62,6 @@ func (s *syncer) hashFiles() {
 	var err error
 	s.modified, err = s.dir.Modified()
 	s.note("hash the files", err)
-}
-
-// eraseSaved deletes the saved copies of the paths that "files erase" has removed. An erasure is
-// finished once no tree from before it remains.
-func (s *syncer) eraseSaved() {
-	var failure error
-	live := s.dir.State().Live
-	for i, p := range s.history {
-		if p.Erased == "" || s.dir.HasErased(p.ID) {
-			continue
-		}
-		err := s.dir.Erase(p.Erased, func(id string) bool {
-			_, newer := s.history[:i].Find(id)
-			return newer
-		})
-		if err == nil && live.State == plan.Complete && live.Compare(p) >= 0 {
-			err = s.dir.MarkErased(p.ID)
-		}
-		failure = errors.Join(failure, err)
-	}
-	s.note("erase saved files", failure)
 }
 
 // repairChunks writes the chunks of the live push again, if garbage collection on the other side of

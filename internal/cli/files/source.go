@@ -18,7 +18,6 @@ import (
 type source struct {
 	Content
 	top      string // absolute, and without links
-	excludes plan.Excludes
 	dirModes map[string]plan.Mode
 }
 
@@ -31,7 +30,7 @@ func ReadDir(dir string, excludes ...string) (*Content, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &source{Content: Content{chunks: make(plan.Chunks)}, top: top, excludes: excludes, dirModes: make(map[string]plan.Mode)}
+	s := &source{Content: Content{chunks: make(plan.Chunks), excludes: excludes}, top: top, dirModes: make(map[string]plan.Mode)}
 	if err = fs.WalkDir(os.DirFS(top), ".", s.visit); err == nil {
 		slices.SortFunc(s.index.Files, func(a, b plan.File) int { return strings.Compare(a.Path, b.Path) })
 		s.index.SetDirModes(s.dirModes)

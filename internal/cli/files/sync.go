@@ -121,7 +121,7 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	s.informed = s.conn != nil && s.conn.inSync()
 	s.history, err = s.refresh()
 	s.note(readActivity, err)
-	s.eraseSaved()
+	s.eraseSaved(ctx)
 	s.observeHealth(ctx)
 
 	state, target := s.dir.State(), s.target(ctx)
@@ -130,7 +130,7 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 			s.report(ctx) // stop the rollout before the revert, which may be slow
 		}
 		s.attempt(ctx, target)
-		s.eraseSaved()
+		s.eraseSaved(ctx)
 		s.report(ctx)
 		return 0
 	}

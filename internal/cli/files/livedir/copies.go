@@ -7,7 +7,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
@@ -23,9 +22,9 @@ const (
 // copies is the layout of ordinary files. Its store is outside the directory, and only its owner can enter it.
 type copies struct {
 	*store
-	dirLock *os.File // excludes a process with another StateDir
-	ledger  ledger
-	erased  []string // the sorted arguments of eraseSaved
+	dirLock   *os.File // excludes a process with another StateDir
+	ledger    ledger
+	omissions Omissions
 }
 
 // storeLocation returns the path of a directory's store below stateDir.
@@ -228,12 +227,4 @@ func (c *copies) save(from *os.Root, name string, e entry, saved string) error {
 		func() error { return c.root.Rename(scratchPath, saved) },
 		func() error { return fsync(c.root, parents...) },
 	)
-}
-
-// eraseSaved keeps the originals, which are the host's own data, and makes the next switch restore them.
-func (c *copies) eraseSaved(top string, spared func(id string) bool) error {
-	if i, known := slices.BinarySearch(c.erased, top); !known {
-		c.erased = slices.Insert(c.erased, i, top)
-	}
-	return c.store.eraseSaved(top, spared)
 }

@@ -97,6 +97,9 @@ func (b *bed) stage(id string, p picture) (string, error) {
 		f.Mode, f.Chunks = plan.Mode(mode), chunks.Add([]byte(rest))
 		index.Files = append(index.Files, f)
 	}
+	if c, ok := b.layout.(*copies); ok && c.omissions.ID != id {
+		b.SetOmissions(Omissions{ID: id})
+	}
 	if err := b.Build(id, index, chunks, b.Read(b.state.Live.ID)); err != nil {
 		return "", err
 	}
@@ -327,12 +330,12 @@ func TestErasureRestoresTheHostsOwnFile(t *testing.T) {
 	host, rest := picture{"x": "600 secret"}, picture{"y": "644 1"}
 	b := newBed(t, host)
 	must(t, errors.Join(b.start(true), b.apply("a", picture{"x": "600 secret"})))
-	must(t, errors.Join(b.Erase("x", func(string) bool { return false }), b.apply("b", rest)))
+	must(t, b.erase("b", rest, "x"))
 	b.want(host, rest)
 
 	b = newBed(t, host) // a push has removed the file before the erasure
 	must(t, errors.Join(b.start(true), b.apply("a", host), b.apply("b", rest)))
-	must(t, errors.Join(b.Erase("x", func(string) bool { return false }), b.apply("c", rest)))
+	must(t, b.erase("c", rest, "x"))
 	b.want(host, rest)
 }
 

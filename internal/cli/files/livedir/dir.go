@@ -37,7 +37,6 @@ type layout interface {
 	switchTo(id string) error
 	repair() (restored []string, err error)
 	shows(f plan.File) bool
-	eraseSaved(top string, spared func(id string) bool) error
 	saveMode(top entry) error
 	adopted() bool
 	// current returns the ID of the tree that was last made visible, or "".
@@ -210,7 +209,7 @@ func (d *Dir) Adopted() bool { return d.layout.adopted() }
 // Erase deletes the saved edits within a path, except for those that
 // were saved under a push that is spared.
 func (d *Dir) Erase(top string, spared func(id string) bool) error {
-	return d.layout.eraseSaved(top, spared)
+	return d.eraseSaved(top, spared)
 }
 
 // Prune deletes the candidate, and the trees that are neither visible nor named in the state.

@@ -39,6 +39,12 @@ type ledger struct {
 	Limits map[string]fs.FileMode `json:"limits"`
 	// Removed has the last attributes of the files and directories that a push has removed, in case they return.
 	Removed manifest `json:"removed"`
+	// Left has the fingerprints of the pushed files that exclusions have left to the host, for an erasure.
+	Left map[string][]string `json:"left"`
+	// Previous is the tree before Current, and PreviousDisplaced what a revert to it restores. Versions
+	// lacks that after an erasure.
+	Previous          string   `json:"previous,omitempty"`
+	PreviousDisplaced manifest `json:"previous_displaced,omitempty"`
 }
 
 // A version is a set of pushed files that the directory has held.
@@ -54,7 +60,7 @@ func newLedger() ledger {
 	return ledger{
 		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
 		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Limits: make(map[string]fs.FileMode),
-		Removed:  make(manifest),
+		Removed: make(manifest), Left: make(map[string][]string),
 		Versions: []version{{versionOf(plan.Index{}), make(manifest)}},
 	}
 }
@@ -118,8 +124,20 @@ func (l *ledger) displace(name string, e entry) {
 	}
 }
 
+// displaceLeftover is like displace for a file of Left, which must not take the place of an original.
+func (l *ledger) displaceLeftover(name string, e entry) {
+	for _, v := range l.Versions[1:] {
+		if _, known := v.Displaced[name]; !known {
+			v.Displaced[name] = e
+		}
+	}
+}
+
 // settle records the end of a switch. The entries that it has restored belong to the host again.
 func (l *ledger) settle(id string, index plan.Hash, pushed manifest) {
+	if id != l.Current {
+		l.Previous, l.PreviousDisplaced = l.Current, maps.Clone(l.Versions[len(l.Versions)-1].Displaced)
+	}
 	l.Current, l.Unsettled = id, false
 	clear(l.Owned)
 	for name, e := range pushed {

@@ -51,21 +51,30 @@ func (c *copies) newTransition(id string) (*transition, error) {
 	return t, t.dropBlocked()
 }
 
-// addDisplaced adds the entries that the host had when it last held this version, and its originals of erased paths.
-func (t *transition) addDisplaced() {
-	displaced := make(manifest)
+// returning returns the entries that the host had when it last held this version, and its originals of erased paths.
+func (t *transition) returning() manifest {
+	entries := make(manifest)
+	if t.id == t.ledger.Previous && t.id != "" {
+		maps.Copy(entries, t.ledger.PreviousDisplaced)
+	}
+	maps.Copy(entries, t.ledger.displaced(t.version))
+	maps.DeleteFunc(entries, func(name string, _ entry) bool { return t.excludes(name) || t.erases(name) })
 	for name, e := range t.ledger.Versions[0].Displaced {
-		if under(t.erased, name) {
-			displaced[name] = e
+		if t.erases(name) && e.Kind != absent {
+			entries[name] = e
 		}
 	}
-	maps.Copy(displaced, t.ledger.displaced(t.version))
+	return entries
+}
+
+func (t *transition) addDisplaced() {
+	displaced := t.returning()
 	for _, name := range displaced.paths() {
 		e := displaced[name]
 		if _, err := t.root.Lstat(e.Source); e.Kind == regular && errors.Is(err, fs.ErrNotExist) {
 			continue // someone has deleted the original
 		}
-		if !t.ledger.owns(name) && t.disk.at(name).Kind != absent && e.Kind != absent {
+		if !t.ledger.owns(name) && t.disk.at(name).Kind != absent && e.Kind != absent && !t.erasesLeftover(name) && !t.revertsToLeftover(name) {
 			continue // the host has put a newer entry there
 		}
 		if t.want[name].Kind == absent && t.staysDirectory(path.Dir(name)) {
@@ -83,10 +92,15 @@ func (t *transition) staysDirectory(name string) bool {
 }
 
 func (t *transition) addRemovals() {
+	for name := range t.ledger.Left {
+		if _, wanted := t.want[name]; !wanted && t.erasesLeftover(name) {
+			t.want[name] = entry{}
+		}
+	}
 	for name := range t.ledger.Owned {
 		_, wanted := t.want[name]
 		_, isHostDir := t.ledger.HostDirs[name]
-		if !wanted && !(isHostDir && t.staysDirectory(name)) {
+		if !wanted && !t.excludes(name) && !(isHostDir && t.staysDirectory(name)) {
 			t.want[name] = entry{}
 		}
 	}
@@ -182,8 +196,9 @@ func (t *transition) run() error {
 	if err != nil {
 		return err
 	}
+	t.recordLeftovers()
 	t.ledger.settle(t.id, t.version, t.pushed)
-	maps.DeleteFunc(t.ledger.Versions[0].Displaced, func(name string, _ entry) bool { return under(t.erased, name) && !t.ledger.owns(name) })
+	t.forgetErased()
 	return t.saveLedger()
 }
 
@@ -206,6 +221,13 @@ func (t *transition) claim(name string) error {
 	found, want, owned := t.disk.at(name), t.want[name], t.ledger.owns(name)
 	same := found.fingerprint() == want.fingerprint()
 	switch {
+	case !owned && t.isLeftover(name):
+		// An erasure deletes the saved edits. It spares those of newer pushes, which this name never matches.
+		found.Source = path.Join(editedPath, t.current()+"-excluded", name)
+		if err := t.save(t.dir, name, found, found.Source); err != nil {
+			return err
+		}
+		t.ledger.displaceLeftover(name, found)
 	case !owned && found.isLeaf():
 		found.Source = path.Join(originalsPath, cmp.Or(t.id, "none"), name)
 		if err := t.save(t.dir, name, found, found.Source); err != nil {

@@ -3,6 +3,7 @@ package plan
 import (
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 )
 
@@ -38,4 +39,11 @@ func (x Excludes) Match(name string) bool {
 		}
 	}
 	return false
+}
+
+// Outside returns the patterns that match no file of an index.
+func (x Excludes) Outside(index Index) Excludes {
+	return slices.DeleteFunc(slices.Clone(x), func(pattern string) bool {
+		return slices.ContainsFunc(index.Files, func(f File) bool { return Excludes{pattern}.Match(f.Path) })
+	})
 }

@@ -51,6 +51,8 @@ type Push struct {
 	Reason     string   `json:"reason,omitempty"`     // why the push was withdrawn
 
 	Erased string `json:"erased,omitempty"` // a path whose saved copies the hosts must delete
+	// Excludes matches the paths that a host with --copy leaves as they are when it applies the push.
+	Excludes Excludes `json:"excludes,omitempty"`
 	// ExtendsWait means that the pusher honors Report.ExtraWaitMs, which version 0.5 does not.
 	ExtendsWait bool `json:"extends_wait,omitempty"`
 }

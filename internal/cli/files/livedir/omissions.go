@@ -1,0 +1,65 @@
+package livedir
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+)
+
+// Omissions are the paths that a push lacks, but that the layout of copies does not simply remove.
+type Omissions struct {
+	ID string // of the push
+	// Excluded paths stay as they are, and belong to the host from then on.
+	Excluded plan.Excludes
+	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
+	Erased []string
+}
+
+// SetOmissions applies o to the candidates, switches and repairs of the tree o.ID, until the next call.
+// A revert therefore has none, and restores exactly what the failed push has replaced.
+func (d *Dir) SetOmissions(o Omissions) {
+	if c, ok := d.layout.(*copies); ok {
+		c.omissions = o
+	}
+}
+
+func (t *transition) erases(name string) bool {
+	return t.omissions.ID == t.id && slices.ContainsFunc(t.omissions.Erased, func(top string) bool { return plan.Within(name, top) })
+}
+
+func (t *transition) excludes(name string) bool {
+	return t.omissions.ID == t.id && t.omissions.Excluded.Match(name) && !t.erases(name)
+}
+
+// isLeftover reports whether a path has pushed contents that an exclusion has left there.
+func (t *transition) isLeftover(name string) bool {
+	return slices.Contains(t.ledger.Left[name], t.disk.at(name).fingerprint())
+}
+
+func (t *transition) erasesLeftover(name string) bool { return t.erases(name) && t.isLeftover(name) }
+
+// revertsToLeftover reports whether the switch undoes one that has replaced the leftover at a path.
+func (t *transition) revertsToLeftover(name string) bool {
+	return t.id == t.ledger.Previous && slices.Contains(t.ledger.Left[name], t.ledger.PreviousDisplaced[name].fingerprint())
+}
+
+// recordLeftovers notes the excluded files that have pushed contents, unless the host's original had the same.
+func (t *transition) recordLeftovers() {
+	for name, pushed := range t.ledger.Owned {
+		if !t.excludes(name) || !t.disk.at(name).isLeaf() || t.isLeftover(name) {
+			continue
+		}
+		found, original := t.disk.at(name).fingerprint(), t.ledger.Versions[0].Displaced[name].fingerprint()
+		if slices.Contains(pushed, found) && found != original {
+			t.ledger.Left[name] = append(t.ledger.Left[name], found)
+		}
+	}
+}
+
+// forgetErased keeps a rollback from changing the erased paths that belong to the host again.
+func (t *transition) forgetErased() {
+	for _, v := range t.ledger.Versions {
+		maps.DeleteFunc(v.Displaced, func(name string, _ entry) bool { return t.erases(name) && !t.ledger.owns(name) })
+	}
+}
