@@ -33,7 +33,7 @@ func (a *app) addPushFlags(cmd *cobra.Command, p *pushFlags) *cobra.Command {
 	f.StringVar(&p.stageList, "stages", "", "release the push in stages, given as numbers or percentages of all hosts, such as 1,25%,100%")
 	f.StringVar(&p.Service, "service", "", "with --stages: a service that must stay healthy on every host of a stage")
 	f.DurationVar(&p.HealthyFor, "healthy-for", 30*time.Second, "how long --service must stay healthy before the next stage starts")
-	f.DurationVar(&p.Wait, "wait", time.Minute, "how long the hosts may take to apply the push, per stage, in addition to --healthy-for; 0 does not wait, and requires a push without stages")
+	f.DurationVar(&p.Wait, "wait", time.Minute, "how long the hosts may take to apply the push, per stage, in addition to --healthy-for and the wait for the update of a TTL check; 0 does not wait, and requires a push without stages")
 	f.BoolVar(&p.showPrivate, "show-private", false, "also print the changed lines of private keys, and of files that not every user may read")
 	f.IntVar(&p.MinHosts, "min-hosts", 0, "publish nothing unless this many hosts are reachable, and fail unless this many apply the push")
 	yesFlag(cmd, &p.yes)
@@ -95,7 +95,7 @@ func (a *app) filesPushCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&excludes, "exclude", nil, "omit the files and directories that match these patterns, such as .env,*.bak; a pattern with a slash matches from the top of DIR")
+	cmd.Flags().StringSliceVar(&excludes, "exclude", nil, "omit the files and directories that match these patterns, such as .env,*.bak; a pattern with a slash matches from the top of DIR; hosts with --copy leave these paths as they are")
 	cmd.Flags().BoolVar(&flags.IfChanged, "if-changed", false, "if the current push has the same files, publish nothing, and only wait for the hosts to run it")
 	disableEnv(cmd, "exclude")
 	return a.addPushFlags(cmd, &flags)

@@ -62,7 +62,7 @@ func (a *app) filesSyncCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.BoolVar(&flags.Disk.Copy, "copy", false, "write ordinary files with their modes, adopt existing ones, and let the check see the candidate at DIR")
-	f.StringVar(&flags.Disk.StateDir, "copy-state", "", "where --copy keeps its state and the originals (default: /var/lib/meshkv-files for root, otherwise ~/.local/state/meshkv-files)")
+	f.StringVar(&flags.Disk.StateDir, "copy-state", "", "where sync keeps the mode of DIR and, with --copy, its state and the originals (default: /var/lib/meshkv-files for root, otherwise ~/.local/state/meshkv-files)")
 	f.BoolVar(&flags.Once, "once", false, "apply the newest complete push, and exit")
 	f.StringVar(&flags.check, "check", "", "shell command that must succeed before a push goes live; its working directory holds the candidate files")
 	f.StringVar(&flags.reload, "reload", "", "shell command to run in DIR after the files have changed; if it fails, the previous files return")

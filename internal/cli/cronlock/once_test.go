@@ -141,7 +141,7 @@ func TestClaimFailures(t *testing.T) {
 	})
 }
 
-// The calendar's days and months are no multiples of a period, but every firing has a minute of its own.
+// The calendar's days and months are not multiples of a period, but every firing has a minute of its own.
 func TestShortDayAndMonth(t *testing.T) {
 	for _, c := range []struct {
 		period, apart time.Duration

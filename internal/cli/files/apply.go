@@ -99,7 +99,7 @@ func (s *syncer) check(ctx context.Context, p plan.Push) error {
 	if err = s.Check(ctx, candidate); err == nil {
 		return nil
 	}
-	// A check that reads the live files by mistake would otherwise block the rollback of a broken push.
+	// A check that accidentally reads the live files would otherwise block the rollback of a broken push.
 	if live := s.dir.State().Live; p.State == plan.Complete && s.history.Restores(p, live) && s.failsCheck(ctx, live) {
 		s.unchecked = p.ID
 		s.Logger.Warn("returning to earlier files despite the check, because it also rejects the live ones", "push", p.ID, "err", err)

@@ -104,7 +104,7 @@ func copyEdits(c *copies, l *links) error {
 }
 
 // openFormerCopies returns the layout of copies if the directory has it, and otherwise nil. It fails
-// if links would expose a file, because omitting --copy is an easy mistake.
+// if links would expose a file, because --copy is easy to forget.
 func openFormerCopies(dir *os.Root, source string, o *Options) (*copies, error) {
 	location, err := storeLocation(dir.Name(), o.StateDir)
 	if err == nil {

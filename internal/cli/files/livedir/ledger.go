@@ -25,7 +25,7 @@ type ledger struct {
 	// web server's clients cannot guess it.
 	Temp string `json:"temp"`
 	Top  entry  `json:"top"` // the directory itself, in case it is deleted
-	// Current is the tree of the last switch that has finished. Unsettled means that another has begun.
+	// Current is the tree of the last switch that has finished. Unsettled means that another has started.
 	Current   string `json:"current,omitempty"`
 	Unsettled bool   `json:"unsettled,omitempty"`
 	// Owned has the fingerprints that sync may have left at each of its paths. Any other is an edit.

@@ -47,10 +47,10 @@ func TestExcludedFilesAreLeftAlone(t *testing.T) {
 	must(t, errors.Join(b.start(true), b.exclude("d", rest, "adopted", "new")))
 	b.want(rest, excluded)
 
-	mistake := picture{"adopted": "644 wrong", "sub/new": "644 wrong", "new": "644 wrong"}
-	must(t, b.failReload(Omissions{ID: "e"}, mistake))
+	unfiltered := picture{"adopted": "644 wrong", "sub/new": "644 wrong", "new": "644 wrong"}
+	must(t, b.failReload(Omissions{ID: "e"}, unfiltered))
 	b.want(rest, excluded)
-	must(t, errors.Join(b.apply("f", mistake), b.apply("rollback", rest)))
+	must(t, errors.Join(b.apply("f", unfiltered), b.apply("rollback", rest)))
 	b.want(rest, excluded)
 }
 
