@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -30,31 +31,42 @@ func (linux) WatchKernel(ctx context.Context, changed func()) error {
 	legacy := !strings.Contains(version, "nf_tables")
 	subscriptions := []subscription{{unix.NETLINK_ROUTE, routingFilter(), []int{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV4_NETCONF,
-	}}}
-	if !legacy {
-		subscriptions = append(subscriptions, subscription{unix.NETLINK_NETFILTER, changesRules, []int{unix.NFNLGRP_NFTABLES}})
-	}
+	}}, {unix.NETLINK_NETFILTER, changesRules, []int{unix.NFNLGRP_NFTABLES}}}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	for _, s := range subscriptions {
 		socket, err := s.open()
-		if err != nil {
+		if legacy && s.protocol == unix.NETLINK_NETFILTER && unavailable(err) { // the kernel has no nftables
+			continue
+		} else if err != nil {
 			return fmt.Errorf("subscribe to netlink: %w", err)
 		}
 		defer socket.Close()
 		wg.Go(func() { cancel(s.read(socket, changed)) })
 	}
-	servers := nameServers()
-	changed()
-	for wait.Sleep(ctx, pollInterval) == nil {
-		if current := nameServers(); legacy || !slices.Equal(current, servers) {
-			servers = current
+	poll(ctx, legacy, changed)
+	return context.Cause(ctx)
+}
+
+// poll calls changed at once, and after each change that has no event, until ctx is done.
+func poll(ctx context.Context, legacy bool, changed func()) {
+	var tables legacyTables
+	var lastServers []netip.AddrPort
+	var lastRules, lastEdits uint64
+	for first := true; first || wait.Sleep(ctx, pollInterval) == nil; first = false {
+		var rules, edits uint64
+		var err error // a table has changed during the read, or the repair fails too and reports why
+		if legacy {
+			edits = tableEdits.Load()
+			rules, err = tables.checksum()
+		}
+		if servers := nameServers(); first || err != nil || rules != lastRules || edits != lastEdits || !slices.Equal(servers, lastServers) {
+			lastServers, lastRules, lastEdits = servers, rules, edits
 			changed()
 		}
 	}
-	return context.Cause(ctx)
 }
 
 // A subscription selects netlink events.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/containernet"
@@ -49,6 +50,9 @@ func (t table) editIfPresent(ctx context.Context, plan func(c chain, listing str
 	return edited, err
 }
 
+// tableEdits counts the edits of this process. A checksum alone would miss a flush that undoes a repair between two polls.
+var tableEdits atomic.Uint64
+
 // edit atomically runs the commands that plan returns for each chain, and those of more, and
 // reports whether there were any.
 func (t table) edit(ctx context.Context, plan func(c chain, listing string) []string, more ...func(listing string) []string) (edited bool, err error) {
@@ -67,6 +71,7 @@ func (t table) edit(ctx context.Context, plan func(c chain, listing string) []st
 		return false, nil
 	}
 	_, err = run(ctx, t.script(commands), "iptables-restore", "-w", "--noflush")
+	tableEdits.Add(1)
 	return err == nil, err
 }
 
