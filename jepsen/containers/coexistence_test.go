@@ -79,7 +79,7 @@ func (c *container) publish(port string) {
 	var l net.Listener
 	must(c.host.t, c.ns.Do(func() (err error) { l, err = net.Listen("tcp4", ":"+port); return err }))
 	c.host.t.Cleanup(func() { l.Close() })
-	c.host.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", c.host.addr.String(), "-p", "tcp", "--dport", port, "-j", "DNAT", "--to", c.addr.String())
+	c.host.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", c.host.addr.String(), "-p", "tcp", "--dport", port, "-j", "DNAT", "--to", c.addr.String()+":"+port)
 }
 
 // runScript starts a container that runs a script, with meshkv's name server.
@@ -163,7 +163,9 @@ func TestOnlyAllocatedBlocksAreTaken(t *testing.T) {
 			a.startDaemon()
 			a.awaitOutput("via "+gateway.String(), "ip", "route", "get", admin.String())
 			keepOpen(t, a.ns, s.outside, admin)()
-			must(t, a.fails(4, "h2 cannot have an internal network", "meshkv", "net", "create", "back", "--internal"))
+			await(t, func() error { // until h1 has announced its upgrade, the message names h1
+				return a.fails(4, "h2 cannot have an internal network", "meshkv", "net", "create", "back", "--internal")
+			})
 			createNetwork("blog", a, b)
 			expectIsolation(t, "beside version 0.5", append(all, a.endpointOn("blog"), b.endpointOn("blog"))...)
 			b.daemon.stop(syscall.SIGTERM)
@@ -199,7 +201,7 @@ func testFailsClosed(t *testing.T, machine netip.Addr, named, shared, internal *
 	for i, c := range containers {
 		c.publish(fmt.Sprint(80 + i))
 	}
-	for _, filter := range []string{"1", "0", "2"} {
+	for _, filter := range []string{"0", "2", "1"} {
 		h.run("sh", "-c", "echo $0 >/proc/sys/net/ipv4/conf/eth0/rp_filter", filter)
 		for i := range containers {
 			h.dialFrom(gateway, uint16(80+i))
@@ -238,13 +240,24 @@ func TestAllowedRoutes(t *testing.T) {
 
 // An idle daemon runs no iptables, and still repairs a flush.
 func TestRepairWithoutPolling(t *testing.T) {
-	h, other := newPair(t, containernet.CNI, containernet.CNI)
-	createNetwork("shop", h, other)
-	h.run("sh", "-ec", `printf '#!/bin/sh\necho x >>/run/calls; exec %s "$@"\n' "$(command -v iptables)" >/run/wrapper; install /run/wrapper /opt/bin/iptables`)
-	await(t, func() error {
-		_, err := h.try("sh", "-c", "rm -f /run/calls; sleep 5; test ! -e /run/calls")
-		return err
-	})
-	// The periodic audit alone would need five minutes for this.
-	h.run("timeout", "120", "sh", "-ec", "for i in 1 2 3 4 5; do nft flush ruleset; until iptables -t mangle -S MESHKV-FORWARD; do sleep 0.1; done; done")
+	for variant, flush := range map[string]string{"nft": "nft flush ruleset", "legacy": "iptables -w -t mangle -F"} {
+		t.Run(variant, func(t *testing.T) {
+			need(t)
+			probe(t, "run iptables-"+variant, "iptables-"+variant+" -t mangle -S")
+			t.Parallel()
+			h := newSite(t).add("h1", containernet.CNI)
+			h.run("sh", "-ec", `for suffix in "" -restore; do
+printf '#!/bin/sh\necho x >>/run/calls; exec %s "$@"\n' iptables-$0$suffix >/run/wrapper; install /run/wrapper /opt/bin/iptables$suffix; done`, variant)
+			h.useWireGuard()
+			h.startDaemon()
+			awaitHealthy(t, h)
+			createNetwork("shop", h)
+			await(t, func() error { // the packets change the counters of the rules
+				_, err := h.try("sh", "-ec", "rm -f /run/calls; busybox ping -c 6 127.0.0.1; test ! -e /run/calls")
+				return err
+			})
+			// The periodic audit alone would need five minutes for this.
+			h.run("timeout", "120", "sh", "-ec", "for i in 1 2 3 4 5; do $0; until iptables -w -t mangle -S | grep -q DROP; do sleep 0.1; done; done", flush)
+		})
+	}
 }

@@ -54,6 +54,7 @@ func (s *steps) guard(ctx context.Context, h containernet.Host) {
 	guarded, err := guardedRanges(h)
 	s.note("list the routes")(false, err)
 	s.note("install the routing rules")(configurePolicy(h, guarded))
+	s.note("close the internal networks")(installEgressBlocks(egressBlocks(h)))
 	s.note("install the raw rules")(edit(rawTable(h), ctx, chain.repairs))
 	s.note("install the mangle rules")(edit(isolationTable(h, guarded), ctx, chain.repairs, markPublished.appendIf(named)))
 	for _, t := range tablesFor(h) {
@@ -90,7 +91,8 @@ func removeIsolation(ctx context.Context, h containernet.Host) error {
 		err = errors.Join(err, removeNamedBridges(links, nil))
 	}
 	_, policyErr := policy{}.install()
-	return errors.Join(err, policyErr, removeFirewall(ctx, h))
+	_, egressErr := installEgressBlocks(nil)
+	return errors.Join(err, policyErr, egressErr, removeFirewall(ctx, h))
 }
 
 func removeFirewall(ctx context.Context, h containernet.Host) error {

@@ -98,7 +98,7 @@ func readPolicy(wanted []rule) (p policy, err error) {
 	return p, nil
 }
 
-func isOwnTable(table int) bool { return table >= firstTable && table <= internalTable }
+func isOwnTable(table int) bool { return table >= firstTable && table <= unallocatedTable }
 
 // isOwnBarrier reports whether r is one of a policy's routes without a device.
 func isOwnBarrier(r netlink.Route) bool {

@@ -30,10 +30,8 @@ const (
 	// firstTable is the routing table of the first slot. Such a table has no devices: it drops the
 	// packets for other networks, and throws the others back to the rules.
 	firstTable = 79500
-	// These tables are dead ends: for the addresses that containers may get later, and for the
-	// packets that would leave an internal network.
+	// unallocatedTable is a dead end for the addresses that containers may get later.
 	unallocatedTable = firstTable + containernet.MaxNamed
-	internalTable    = unallocatedTable + 1
 	// publishedMark is the bit of the packet mark that markPublished sets.
 	publishedMark = 0x80
 )
@@ -64,14 +62,14 @@ type policy struct {
 
 // An environment is what a policy depends on, besides the host's record.
 type environment struct {
-	wireGuard, tunnel int  // the indexes of the WireGuard device and of the current tunnel; 0 unless it is up
-	strict            bool // a device of another program has a strict reverse path filter
+	wireGuard, tunnel int // the indexes of the WireGuard device and of the current tunnel; 0 unless it is up
 }
 
 func readEnvironment(h containernet.Host) environment {
-	return environment{indexIfUp(containernet.WireGuardName), indexIfUp(h.Device()), hasStrictFilter()}
+	return environment{indexIfUp(containernet.WireGuardName), indexIfUp(h.Device())}
 }
 
+// hasStrictFilter reports whether a device of another program has a strict reverse path filter.
 func hasStrictFilter() bool {
 	const dir = "/proc/sys/net/ipv4/conf"
 	filterOf := func(device string) string {
@@ -150,7 +148,7 @@ func policyFor(h containernet.Host, guarded []netip.Prefix, e environment) polic
 	for _, s := range h.NamedSegments() {
 		p.addSegment(s, taken)
 	}
-	p.addDeadEnds(h, taken)
+	p.addDeadEnds(h)
 	return p
 }
 
@@ -198,23 +196,13 @@ func (p *policy) addSegment(s containernet.Segment, taken []netip.Prefix) {
 //
 // The reverse path filter checks a client's request by routing a reply, which lacks publishedMark. A
 // blackhole would fail that check, so the routes lead into the tunnel, which has no peer for them.
-// A strict filter rejects that too. Such a host leaves internal networks to the firewall, because
-// their published ports would otherwise have no clients at all.
-func (p *policy) addDeadEnds(h containernet.Host, taken []netip.Prefix) {
+// A strict filter rejects that too.
+func (p *policy) addDeadEnds(h containernet.Host) {
 	for _, r := range reservedRanges(h) {
 		p.intoTunnel(unallocatedTable, unix.RTN_BLACKHOLE, r)
 	}
-	if len(h.Policy.Internal) > 0 {
-		for _, r := range containernet.Subtract(netip.PrefixFrom(netip.IPv4Unspecified(), 0), taken) {
-			p.intoTunnel(internalTable, unix.RTN_BLACKHOLE, r)
-		}
-	}
 	for _, s := range h.Segments() {
-		r := rule{priority: networkPriority, device: s.Bridge, unmarked: true, table: unallocatedTable}
-		if s.Internal && !p.strict {
-			r.table = internalTable
-		}
-		p.rules = append(p.rules, r)
+		p.rules = append(p.rules, rule{priority: networkPriority, device: s.Bridge, unmarked: true, table: unallocatedTable})
 	}
 }
 
