@@ -27,7 +27,6 @@ type aliasIndex struct {
 	named    map[scopedName][]client.ServiceInstance
 	scopes   map[string][]scope   // of the containers and reservations with each name; distinct
 	services map[string]bool      // names of services, including the containers of the shared network
-	chosen   map[string]bool      // the names and aliases that users have given to containers
 	askers   map[netip.Addr]asker // by the address of a container
 
 	reservations []reservation // oldest first
@@ -42,7 +41,7 @@ type reservation struct {
 	expires time.Time
 }
 
-// A scopedName is ALIAS, ALIAS.NETWORK, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
+// A scopedName is ALIAS, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
 type scopedName struct {
 	network string // as in Container
 	name    string
@@ -63,7 +62,7 @@ func qualifiedName(alias, qualifier string) string {
 }
 
 func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
-	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[string]bool{}, map[netip.Addr]asker{}, nil, nil}
+	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}, nil, nil}
 	for _, i := range instances {
 		x.services[strings.ToLower(i.Service.Name)] = true
 		c, ok := containerOf(i.Service)
@@ -80,10 +79,7 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 			if alias = strings.ToLower(alias); alias == "localhost" { // a popular host name, which must keep its meaning
 				continue
 			}
-			names[alias], x.chosen[alias] = true, true
-			if c.Network != "" { // as in Docker's own DNS
-				names[alias+"."+c.Network] = true
-			}
+			names[alias] = true
 			for _, qualifier := range []string{project, c.Network} {
 				if qualifier != "" {
 					names[qualifiedName(alias, qualifier)] = true
@@ -101,10 +97,24 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 	return x
 }
 
-// generated reports whether name is a NAME.NETWORK that no user has also chosen as an alias.
-func (x *aliasIndex) generated(name string) bool {
-	_, own := x.own[name]
-	return own && !x.chosen[name]
+// cutNetwork splits NAME.NETWORK. The network is empty if the name has no dot.
+func cutNetwork(name string) (short, network string) {
+	if i := strings.LastIndexByte(name, '.'); i >= 0 {
+		return name[:i], name[i+1:]
+	}
+	return name, ""
+}
+
+// scopesOf returns the scopes in which the name has a meaning, also as NAME.NETWORK.
+func (x aliasIndex) scopesOf(name string) []scope {
+	scopes := slices.Clip(x.scopes[name])
+	short, network := cutNetwork(name)
+	for _, s := range x.scopes[short] {
+		if network != "" && s.network == network {
+			scopes = append(scopes, s)
+		}
+	}
+	return scopes
 }
 
 // reserve takes over the reservations of the previous index, and adds those for the names that
@@ -160,11 +170,21 @@ func (x aliasIndex) reserved(name string, a asker) bool {
 	})
 }
 
-// lookup returns the containers that a name means to a: those of the preferred project, or else,
+// lookup returns the containers that a name means to a. If no container has the name itself, it can be
+// NAME.NETWORK, as in Docker's own DNS.
+func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
+	found := x.lookupExact(name, a)
+	if short, network := cutNetwork(name); len(found) == 0 && network != "" && slices.Contains(a.networks, network) {
+		return x.lookupExact(short, asker{project: a.project, networks: []string{network}})
+	}
+	return found
+}
+
+// lookupExact returns a's containers with that name: those of the preferred project, or else,
 // unless the name is reserved, those with that alias, on the first of its networks that has any. On
 // the shared network it returns none of the latter if a container or service has the name itself,
 // so that a new project cannot divert its clients.
-func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
+func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
 	for _, network := range a.networks {
 		if own := x.ofProject(name, scope{network, a.preferredProject(name)}); len(own) > 0 {
 			return own
@@ -184,7 +204,7 @@ func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
 
 // dependsOnAsker reports whether lookup can have different results for two containers on a network.
 func (x aliasIndex) dependsOnAsker(name, network string) bool {
-	scopes := x.scopes[name]
+	scopes := x.scopesOf(name)
 	if len(scopes) != 1 {
 		return len(scopes) > 1
 	}

@@ -1,7 +1,6 @@
 package containernet
 
 import (
-	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -30,14 +29,15 @@ type Askers struct {
 	route      func(context.Context) error // repairs the containers' routes, and calls noteAttached
 	quarantine quarantine
 
-	mu         sync.Mutex                // protects the fields below
-	containers []Container               // of the last listing that succeeded; never modified
-	answered   bool                      // the last listing succeeded
-	events     uint64                    // counts the runtime's events, starting at 1
-	seen       uint64                    // the value of events when the last listing started
-	updated    chan struct{}             // closed and replaced by each listing
-	deadlines  map[netip.Addr]time.Time  // of the addresses that have asked since the last event
-	inside     map[netip.Addr]netip.Addr // Attachment.Addr, by each address of the attachments that have Others
+	mu         sync.Mutex                  // protects the fields below
+	containers []Container                 // of the last listing that succeeded; never modified
+	answered   bool                        // the last listing succeeded
+	events     uint64                      // counts the runtime's events, starting at 1
+	seen       uint64                      // the value of events when the last listing started
+	updated    chan struct{}               // closed and replaced by each listing
+	deadlines  map[netip.Addr]time.Time    // of the addresses that have asked since the last event
+	inside     map[netip.Addr][]netip.Addr // the values of Attachment.Addr, by each address in Attachment.Others
+	internal   []netip.Prefix              // see Runtime.InternalSubnets; never modified
 }
 
 func newAskers(self func() Host) *Askers {
@@ -77,10 +77,10 @@ func (a *Askers) listed() (_ []Container, ok bool) {
 }
 
 func (a *Askers) noteAttached(attached []Attachment) {
-	inside := map[netip.Addr]netip.Addr{}
+	inside := map[netip.Addr][]netip.Addr{}
 	for _, attachment := range attached {
 		for _, other := range attachment.Others {
-			inside[other], inside[attachment.Addr] = attachment.Addr, attachment.Addr
+			inside[other] = append(inside[other], attachment.Addr)
 		}
 	}
 	a.mu.Lock()
@@ -92,14 +92,41 @@ func (a *Askers) noteAttached(attached []Attachment) {
 func (a *Askers) canonical(addr netip.Addr) netip.Addr {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return cmp.Or(a.inside[addr], addr)
+	if own := a.inside[addr]; len(own) > 0 {
+		return own[0]
+	}
+	return addr
 }
 
-// hasOthers reports whether the container with that address is also on one of the engine's own networks.
-func (a *Askers) hasOthers(addr netip.Addr) bool {
+func (a *Askers) setInternalSubnets(subnets []netip.Prefix) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.inside[addr].IsValid()
+	a.internal = subnets
+}
+
+func (a *Askers) internalSubnets() []netip.Prefix {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.internal
+}
+
+// hasOutlet reports whether the container with that address is on one of the engine's own networks that is not internal.
+func (a *Askers) hasOutlet(addr netip.Addr) bool {
+	internal := a.internalSubnets()
+	open := func(addr netip.Addr) bool {
+		return !slices.ContainsFunc(internal, func(p netip.Prefix) bool { return p.Contains(addr) })
+	}
+	if addr = a.canonical(addr); a.outside(addr) {
+		return open(addr)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for other, own := range a.inside {
+		if slices.Contains(own, addr) && open(other) {
+			return true
+		}
+	}
+	return false
 }
 
 // outside reports whether addr is on none of meshkv's networks.

@@ -23,8 +23,14 @@ type Container struct {
 	DependsOn  []string // the services of its project that Compose starts beside it
 	Unhealthy  bool     // it is paused, or its health check fails
 	Starting   bool     // it has WaitHealthyLabel, and its health check has not passed yet
-	Ports      []uint16 // its side of the published ports, if known
+	Ports      []Port   // its side of the published ports, if known
 	ResolvConf string   // path of its resolv.conf on the host, if known
+}
+
+// A Port is a port of a container.
+type Port struct {
+	Protocol string // tcp, udp or sctp
+	Number   uint16
 }
 
 // WaitHealthyLabel, with the value true, keeps a starting container out of the DNS answers that have a healthy one.
@@ -114,19 +120,31 @@ func (d *daemon) followRuntime(ctx context.Context) {
 func (d *daemon) listContainers(ctx context.Context) error {
 	generation := d.askers.generation()
 	containers, err := runningContainers(ctx, d.Options, d.self())
+	answered := err == nil
+	if answered {
+		err = errors.Join(d.listInternalSubnets(ctx), d.listNames(ctx))
+	}
 	d.report(ctx, "containers", err)
 	// A container on several networks must have the routes of each before it uses a name, or has one.
 	seen := map[string]bool{}
 	for _, c := range containers {
 		seen[c.Name] = true
 	}
-	if len(seen) < len(containers) {
+	if len(seen) < len(containers) || len(d.self().Policy.Internal) > 0 { // Askers.hasOutlet also needs the pass
 		_ = d.routeContainers(ctx) // it reports its error, and its own task retries
 	}
-	d.askers.update(generation, containers, err == nil)
+	d.askers.update(generation, containers, answered)
 	d.quarantine.release(containers)
 	wait.Notify(d.isolation)
 	wait.Notify(d.containerRoutes) // they depend on the published ports
+	return err
+}
+
+func (d *daemon) listInternalSubnets(ctx context.Context) error {
+	subnets, err := d.Runtime.InternalSubnets(ctx)
+	if err == nil {
+		d.askers.setInternalSubnets(subnets)
+	}
 	return err
 }
 
@@ -179,6 +197,7 @@ func (d *daemon) routeContainers(ctx context.Context) error {
 func (d *daemon) routeAttached(ctx context.Context) error {
 	self := d.self()
 	self.Containers, _ = d.askers.listed()
+	self.InternalSubnets = d.askers.internalSubnets()
 	attached, _, err := d.Bridge.Attachments(self) // "net status" names a container that remains misrouted
 	for _, a := range attached {
 		if !a.Misrouted && !a.WrongExit {

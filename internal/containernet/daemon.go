@@ -122,6 +122,7 @@ type daemon struct {
 	state    State
 	admitted []Host                 // by the roster's last update; never modified
 	problems map[string]string      // the current error of each failing task
+	names    NetworkNames           // nil until the runtime has answered; never modified
 	links    []int                  // as in wireguard.Plan; nil until they are known
 	paths    map[int]int            // as in wireguard.Plan; never modified
 	measured wireguard.Measurements // as in wireguard.Plan; never modified
@@ -371,6 +372,7 @@ func (d *daemon) self() Host {
 	defer d.mu.Unlock()
 	h := d.state.Host
 	h.Problems, h.admitted = slices.Sorted(maps.Values(d.problems)), d.admitted
+	h.Names = d.currentNames()
 	if h.WireGuard != nil {
 		h.WireGuard = &WireGuardInfo{Key: h.WireGuard.Key, Port: h.WireGuard.Port, Links: d.links}
 		h.Reach.Measures, h.Reach.Links, h.Reach.NoRelay = true, d.measured, d.NoRelay

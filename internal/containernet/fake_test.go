@@ -144,6 +144,7 @@ type fakeRuntime struct {
 	role        SwarmRole
 	repairs     int // calls of Isolate
 	quarantined []netip.Addr
+	names       NetworkNames
 }
 
 func (r *fakeRuntime) with(f func()) {
@@ -204,6 +205,13 @@ func (r *fakeRuntime) Remove(_ context.Context, name string) error {
 	})
 	return nil
 }
+
+func (r *fakeRuntime) Names(context.Context, []string) (names NetworkNames, err error) {
+	r.with(func() { names = r.names })
+	return names, nil
+}
+
+func (r *fakeRuntime) InternalSubnets(context.Context) ([]netip.Prefix, error) { return nil, nil }
 
 func (r *fakeRuntime) Containers(context.Context, Host) (containers []Container, err error) {
 	r.mu.Lock()

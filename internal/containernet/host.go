@@ -54,11 +54,15 @@ type Host struct {
 	Named              Named  `json:"named,omitzero"`
 	ExtensionSignature []byte `json:"extension_signature,omitempty"` // of the extension, with the certificate of Attestation
 
+	// Names is missing in version 0.5. It is sorted, and never modified. It is not signed, because it only keeps queries from being forwarded.
+	Names NetworkNames `json:"names,omitempty"`
+
 	// These are not announced, and State stores only Policy.
 
-	Policy      Policy       `json:"-"`
-	Containers  []Container  `json:"-"` // for Bridge.Attachments and Bridge.AddRoutes
-	Quarantined []netip.Addr `json:"-"` // accept no connections from other hosts; see quarantine
+	Policy          Policy         `json:"-"`
+	Containers      []Container    `json:"-"` // for Bridge.Attachments and Bridge.AddRoutes
+	InternalSubnets []netip.Prefix `json:"-"` // likewise; see Runtime.InternalSubnets
+	Quarantined     []netip.Addr   `json:"-"` // accept no connections from other hosts; see quarantine
 
 	bindsPort53 bool   // see Bridge.AllowsOnlyPort53
 	admitted    []Host // the hosts that the roster admits; never modified

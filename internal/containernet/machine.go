@@ -84,6 +84,10 @@ type Runtime interface {
 	SwarmRole(ctx context.Context) (SwarmRole, error)
 	// Reconnect connects a stranded container to the network that now has the name of its own.
 	Reconnect(ctx context.Context, c StoppedContainer) error
+	// Names lists the names of all containers on the given networks, whether they run or not.
+	Names(ctx context.Context, networks []string) (NetworkNames, error)
+	// InternalSubnets lists the subnets of the runtime's own networks that do not lead to the outside.
+	InternalSubnets(ctx context.Context) ([]netip.Prefix, error)
 	// Watch calls changed once it is watching, and whenever the network or its containers
 	// may have changed. It returns when ctx is done or the runtime stops.
 	Watch(ctx context.Context, changed func()) error

@@ -205,11 +205,55 @@ func TestOwnNamesAreNotForwarded(t *testing.T) {
 
 // With --dns-containers-first, only generated names yield to public ones.
 func TestChosenAliasIsNotGenerated(t *testing.T) {
-	c, _, shop, _ := testResolver()
-	c.register(Container{Name: "db", Network: "shop", Addr: shop(2)}, Container{Name: "web", Aliases: []string{"web.shop"}, Network: "shop", Addr: shop(3)})
+	c, _, shop, blog := testResolver()
+	c.register(
+		Container{Name: "db", Network: "shop", Addr: shop(2)}, Container{Name: "web", Network: "shop", Addr: shop(3)},
+		Container{Name: "proxy", Aliases: []string{"web.shop"}, Network: "shop", Addr: shop(4)},
+		Container{Name: "other", Aliases: []string{"db.shop"}, Network: "blog", Addr: blog(2)})
 	for name, want := range map[string]bool{"db.shop": true, "web.shop": false} {
-		if got := c.aliases.Load().generated(name); got != want {
+		if got := c.generated(name, shop(2)); got != want {
 			t.Errorf("generated(%s) = %v, want %v", name, got, want)
 		}
 	}
+	if got := c.aliased("web.shop", shop(2)); len(got) != 1 || got[0].Service.Address != shop(4).String() {
+		t.Errorf("web.shop is %v, want only the container with that alias", got)
+	}
+}
+
+func TestInternalNetworksOfTheEngine(t *testing.T) {
+	c, _, shop, _ := testResolver()
+	h := c.askers.self()
+	h.Policy.Internal = []string{"shop"}
+	c.askers.self = func() Host { return h }
+	c.register()
+	closed, open := netip.MustParseAddr("172.18.0.2"), netip.MustParseAddr("172.17.0.2")
+	c.askers.setInternalSubnets([]netip.Prefix{netip.MustParsePrefix("172.18.0.0/16")})
+	c.askers.noteAttached([]Attachment{{Addr: shop(2), Others: []netip.Addr{closed}}, {Addr: shop(3), Others: []netip.Addr{open}}})
+	for from, want := range map[netip.Addr]bool{shop(2): false, closed: false, closed.Next(): false, shop(3): true, open: true, open.Next(): true} {
+		if forwarded := !c.exclusive("example.com", from); forwarded != want {
+			t.Errorf("a query from %v is forwarded: %v, want %v", from, forwarded, want)
+		}
+	}
+}
+
+func TestNamesOfStoppedContainersAreAnnounced(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1})
+		h := hosts[0]
+		h.join()
+		awaitAgreement(t, h)
+		must(t, h.create("shop"))
+		awaitNetworks(t, hosts, "shop")
+		h.runtime.with(func() {
+			h.runtime.names = NetworkNames{"shop": {"web", "DB", "db", "", "localhost", "git.example.com", "0123456789ab"}}
+		})
+		h.runtime.set()
+		nodetest.AwaitNil(t, func() error {
+			records, err := Hosts(t.Context(), h.options.Cluster)
+			if err != nil || !slices.Equal(records[0].Names["shop"], []string{"db", "web"}) {
+				return fmt.Errorf("got %+v (%v), want the names db and web", records, err)
+			}
+			return nil
+		})
+	})
 }

@@ -33,11 +33,16 @@ type storedOwnNames struct {
 // generatedName matches the ID that an engine gives each container as its host name.
 var generatedName = regexp.MustCompile(`^[0-9a-f]{12}$`)
 
+// isShortName reports whether a container's name, in lower case, is one that its network keeps from being forwarded.
+func isShortName(name string) bool {
+	return name != "" && name != "localhost" && !strings.Contains(name, ".") && !generatedName.MatchString(name)
+}
+
 // update returns the names of x, and the recent ones of o.
 func (o ownNames) update(x *aliasIndex, now time.Time) ownNames {
 	next := ownNames{}
 	for key := range x.named {
-		if key.network != "" && !strings.Contains(key.name, ".") && !generatedName.MatchString(key.name) {
+		if key.network != "" && isShortName(key.name) {
 			next[key.name+"."+key.network] = 0
 		}
 	}
@@ -55,12 +60,12 @@ func (o ownNames) update(x *aliasIndex, now time.Time) ownNames {
 	return next
 }
 
-// has reports whether NAME or NAME.NETWORK belongs to one of the networks.
-func (o ownNames) has(name string, networks []string) bool {
+// isOwn reports whether NAME or NAME.NETWORK belongs to one of the networks.
+func (c *catalogCopy) isOwn(name string, networks []string) bool {
 	short, suffix, dotted := strings.Cut(name, ".")
 	return slices.ContainsFunc(networks, func(network string) bool {
-		_, ok := o[short+"."+network]
-		return ok && (!dotted || suffix == network)
+		_, seen := c.aliases.Load().own[short+"."+network]
+		return (!dotted || suffix == network) && (seen || c.askers.self().hasName(short, network))
 	})
 }
 

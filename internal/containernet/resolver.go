@@ -81,8 +81,8 @@ func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening f
 			}
 			return catalog.aliased(name, from)
 		},
-		ForwardFirst: func(name string) bool {
-			return catalog.aliases.Load().generated(name) || r.forwardsFirst(name)
+		ForwardFirst: func(name string, from netip.Addr) bool {
+			return r.forwardsFirst(name) || catalog.generated(name, from)
 		},
 		Forwarders: func() []netip.AddrPort {
 			if len(r.Forwarders) > 0 {
@@ -185,7 +185,7 @@ func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context
 	if !c.askers.outside(from) {
 		return c.awaitAsker(name, from)
 	}
-	if x := c.aliases.Load(); len(x.scopes[name]) == 0 && !x.services[name] && qualifierOf(name) == "" && !strings.HasSuffix(name, c.domain) {
+	if x := c.aliases.Load(); len(x.scopesOf(name)) == 0 && !x.services[name] && qualifierOf(name) == "" && !strings.HasSuffix(name, c.domain) {
 		return nil
 	}
 	// The container may have just started, and also be on one of meshkv's networks. It needs its routes
@@ -220,6 +220,13 @@ func (c *catalogCopy) aliased(name string, from netip.Addr) []client.ServiceInst
 	return c.usable(c.aliases.Load().lookup(name, a))
 }
 
+// generated reports whether the asker gets a name only as NAME.NETWORK, and not as an alias that a user has chosen.
+func (c *catalogCopy) generated(name string, from netip.Addr) bool {
+	a, _ := c.identify(from)
+	_, network := cutNetwork(name)
+	return network != "" && slices.Contains(a.networks, network) && len(c.aliases.Load().lookupExact(name, a)) == 0
+}
+
 // usable omits the instances to which a name should not lead.
 func (c *catalogCopy) usable(instances []client.ServiceInstance) []client.ServiceInstance {
 	return withoutStarting(c.askers.quarantine.withoutOutdated(instances))
@@ -236,16 +243,16 @@ func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
 	switch {
 	case strings.HasSuffix(name, "."+NetworkName):
 		return true
+	case !slices.ContainsFunc(a.networks, func(n string) bool { return !c.internal(n) }) && !c.askers.hasOutlet(from):
+		return true // a query would be a way out
 	case len(a.networks) == 0:
 		return false
-	case !slices.ContainsFunc(a.networks, func(n string) bool { return !c.internal(n) }) && !c.askers.hasOthers(from):
-		return true // a query would be a way out
 	case name == "" || strings.Contains(name, "."):
-		return x.own.has(name, a.networks) && !mayBePublic(name)
+		return c.isOwn(name, a.networks) && !mayBePublic(name)
 	case c.latest.Load() == nil || x.reserved(name, a):
 		return true
 	}
-	own := x.own.has(name, a.networks) || a.networks[0] != "" && slices.Contains(a.dependsOn, name)
+	own := c.isOwn(name, a.networks) || a.networks[0] != "" && slices.Contains(a.dependsOn, name)
 	return own && !(shared && x.services[name])
 }
 

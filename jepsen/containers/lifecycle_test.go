@@ -43,35 +43,3 @@ func TestCreateWithNarrowToken(t *testing.T) {
 		t.Errorf("got %q, want a note on the missing permission", out)
 	}
 }
-
-// The network back sorts first, so the engines give it the default route.
-func TestInternalNetwork(t *testing.T) {
-	a, b := newPair(t, containernet.Docker, containernet.Podman)
-	a.run("meshkv", "net", "create", "back", "--internal")
-	createNetwork("back", a, b)
-	createNetwork("front", a, b)
-	for _, h := range a.site.hosts {
-		h.runScript("db-"+h.name, idle, "--network", "back")
-		h.runScript("web", "nc -ll -p 50051 -e cat", "--network", "back", "-p", "80:50051", "--cap-add", "NET_ADMIN")
-		h.run(h.runtime, "network", "connect", "front", "web")
-	}
-	for h, other := range map[*host]*host{a: b, b: a} {
-		h.awaitPing("web", "outside.test", pingReplied)
-		h.awaitPing("web", "db-"+other.name, pingReplied)
-		h.dialFrom(gateway, 80)
-		h.awaitPing("db-"+h.name, "db-"+other.name, pingReplied)
-		h.awaitLookup("db-"+h.name, "outside.test", "NXDOMAIN")
-		if arrives(t, h.adopt("db-"+h.name, "back").ns, h.site.outside, gateway) {
-			t.Errorf("a packet has left the internal network on %s", h.name)
-		}
-	}
-	awaitHealthy(t, a, b)
-
-	a.run("sh", "-ec", "docker network connect meshkv web; docker network disconnect front web")
-	a.awaitPing("web", "outside.test", pingReplied)
-	a.dialFrom(gateway, 80)
-
-	// A container that chooses its own default route, as for a VPN, keeps no other way out.
-	a.run("docker", "exec", "web", "/bin/busybox", "ip", "route", "replace", "default", "via", a.adopt("db-h1", "back").addr.String())
-	await(t, func() error { return a.fails(1, "", "docker", "exec", "web", "/bin/sh", "-c", "ip rule | grep ^32765") })
-}

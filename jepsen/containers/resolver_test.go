@@ -75,3 +75,27 @@ func TestNoQueryLeavesAtBoot(t *testing.T) {
 		}
 	}
 }
+
+// The LAN has a nas too. The container with that alias has never run, so the catalog has never had the name.
+func TestNameOfCreatedContainerIsNotForwarded(t *testing.T) {
+	a, b := newPair(t, containernet.Docker, containernet.Podman)
+	createNetwork("backend", a, b)
+	expect := func(answer string) {
+		t.Helper()
+		a.awaitLookup("web", "nas", answer)
+		b.awaitLookup("web", "nas", answer)
+	}
+	a.runScript("web", idle, "--network", "backend")
+	b.runScript("web", idle, "--network", "backend")
+	for _, h := range a.site.hosts {
+		h.run(h.runtime, "create", "--name", "storage", "--network", "backend", "--network-alias", "nas", "localhost/box", "/bin/sh")
+		expect("NXDOMAIN")
+		b.agent.stop(syscall.SIGKILL)
+		b.daemon.stop(syscall.SIGTERM)
+		b.startDaemon()
+		expect("NXDOMAIN")
+		b.startAgent()
+		h.run(h.runtime, "rm", "storage")
+		expect("Address: " + gateway.String())
+	}
+}

@@ -29,6 +29,9 @@ func networkOf(s containernet.Segment) string {
 }
 
 type networkSettings struct {
+	// Ports holds the bindings by PORT/PROTOCOL. In the list of containers, podman 4 has only the first port of a range.
+	Ports map[string][]struct{}
+
 	Networks map[string]struct {
 		NetworkID string
 		IPAddress string
@@ -44,7 +47,6 @@ type listedContainer struct {
 	ID              string
 	Names           []string
 	State           string
-	Ports           []struct{ PrivatePort, PublicPort uint16 }
 	Labels          map[string]string
 	NetworkSettings networkSettings
 }
@@ -58,10 +60,11 @@ func (l listedContainer) name() string {
 	return strings.TrimPrefix(l.Names[i], "/")
 }
 
-func (l listedContainer) published() (ports []uint16) {
-	for _, p := range l.Ports {
-		if p.PublicPort != 0 {
-			ports = append(ports, p.PrivatePort)
+func (s networkSettings) published() (ports []containernet.Port) {
+	for key, bindings := range s.Ports {
+		var p containernet.Port
+		if _, err := fmt.Sscanf(key, "%d/%s", &p.Number, &p.Protocol); err == nil && len(bindings) > 0 {
+			ports = append(ports, p)
 		}
 	}
 	return ports
@@ -112,15 +115,15 @@ func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]contain
 				Name: l.name(), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
 				Aliases:   append(details.NetworkSettings.Networks[s.Name].Aliases, details.Config.Hostname),
 				Unhealthy: details.State.Paused || details.State.Health.Status == "unhealthy", ResolvConf: details.ResolvConfPath,
-				Starting: l.Labels[containernet.WaitHealthyLabel] == "true" && details.State.Health.Status == "starting", Ports: l.published(),
+				Starting: l.Labels[containernet.WaitHealthyLabel] == "true" && details.State.Health.Status == "starting", Ports: details.NetworkSettings.published(),
 			})
 		}
 	}
 	return containers, nil
 }
 
-// relevantActions are the events that change the network or its running containers.
-var relevantActions = []string{"start", "restart", "die", "died", "cleanup", "rename", "pause", "unpause", "connect", "disconnect", "destroy", "remove"}
+// relevantActions are the events that change the networks or their containers.
+var relevantActions = []string{"create", "start", "restart", "die", "died", "cleanup", "rename", "pause", "unpause", "connect", "disconnect", "destroy", "remove"}
 
 func (e *engine) Watch(ctx context.Context, changed func()) error {
 	resp, err := e.request(ctx, "GET", "/events?filters="+url.QueryEscape(`{"type":["container","network"]}`), nil)

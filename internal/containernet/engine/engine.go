@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -87,6 +88,8 @@ func Open(spec containernet.RuntimeSpec) containernet.Runtime {
 type engine struct {
 	spec containernet.RuntimeSpec
 	http *http.Client
+
+	names atomic.Value // holds a nameCache
 }
 
 func (e *engine) Spec() containernet.RuntimeSpec { return e.spec }

@@ -109,12 +109,22 @@ type leg struct {
 // examineNamespace returns at least one leg. If the namespace lacks a route to the name server,
 // that is the last missing route of the last leg.
 func examineNamespace(h containernet.Host, segments []containernet.Segment, hostAddrs []netlink.Addr, path string) (legs []leg, exits exitPlan, err error) {
-	err = inNamespace(path, func() error {
-		addrs, err := listAddrs()
-		if err != nil {
-			return err
-		}
-		if exits, err = planExits(h.Containers, segments, hostAddrs, addrs); err != nil {
+	var addrs []netlink.Addr
+	var found []exit
+	err = inNamespace(path, func() (err error) {
+		addrs, err = listAddrs()
+		found = findExits(h, segments, hostAddrs, addrs)
+		return err
+	})
+	if err != nil {
+		return nil, exits, err
+	}
+	published, err := findPublished(h, found)
+	if err != nil {
+		return nil, exits, err
+	}
+	err = inNamespace(path, func() (err error) {
+		if exits, err = planExits(found, published); err != nil {
 			return err
 		}
 		linkTo := func(addr netip.Addr) int {
@@ -162,24 +172,32 @@ func (linux) AddRoutes(h containernet.Host, a containernet.Attachment) error {
 	if err != nil {
 		return err
 	}
-	legs, exits, err := examineNamespace(h, h.Segments(), hostAddrs, a.Netns)
-	if err == nil {
-		// The route to the name server comes last, so a container that has resolved a name can reach it.
-		err = inNamespace(a.Netns, func() error {
-			for _, l := range legs {
-				for _, dst := range l.missing {
-					if err := netlink.RouteReplace(&netlink.Route{LinkIndex: l.link, Dst: vxlan.IPNet(dst), Gw: net.IP(l.gateway.AsSlice())}); err != nil {
-						return err
-					}
-				}
-			}
-			return exits.apply()
-		})
-	}
-	if err != nil {
-		return fmt.Errorf("add the routes of the container at %v: %w", a.Addr, err)
+	const maxSteps = 3 // restore the default route, move it, and add the rules that depend on it
+	for range maxSteps {
+		legs, exits, err := examineNamespace(h, h.Segments(), hostAddrs, a.Netns)
+		if err == nil {
+			err = inNamespace(a.Netns, func() error { return repairRoutes(legs, exits) })
+		}
+		if err != nil {
+			return fmt.Errorf("add the routes of the container at %v: %w", a.Addr, err)
+		}
+		if !exits.movesDefault {
+			break
+		}
 	}
 	return nil
+}
+
+// repairRoutes adds the route to the name server after those to the networks, so a container that has resolved a name can reach it.
+func repairRoutes(legs []leg, exits exitPlan) error {
+	for _, l := range legs {
+		for _, dst := range l.missing {
+			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: l.link, Dst: vxlan.IPNet(dst), Gw: net.IP(l.gateway.AsSlice())}); err != nil {
+				return err
+			}
+		}
+	}
+	return exits.apply()
 }
 
 // inNamespace calls fn in the network namespace at path, or in the host's if path is

@@ -1,9 +1,9 @@
 package kernel
 
 import (
+	"errors"
 	"net"
 	"net/netip"
-	"reflect"
 	"slices"
 
 	"github.com/vishvananda/netlink"
@@ -13,34 +13,30 @@ import (
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 )
 
-// A container on several networks has one default route, but its engine may publish a port on any of them. A reply
-// through the wrong bridge looks forged, so each of its addresses gets a table with a default route of its own.
-//
-// The rules directly precede that of the main table, so those of a VPN in the container still apply. They
-// match only the ports of servers, so the container's own connections always follow its default route.
-const (
-	specificPriority = 32764 // looks up the main table, without its default route
-	sourcePriority   = 32765 // looks up the table of the source address
-)
-
-// standbyMetric keeps a default route into an internal network behind all others.
-const standbyMetric = 7950
+// displacedTable is a routing table in a container that no rule looks up. It records the engine's default route
+// after leaveInternal has replaced it. The metric is the index of the link that has the replacement.
+const displacedTable = firstTable
 
 // An exit is the connection of a container to a bridge of the host.
 type exit struct {
 	addr, gateway netip.Addr
 	link          int
-	own, internal bool // the kind of its network
+	own           bool // its network is one of meshkv's
+	internal      bool // its network, of meshkv or of the engine, does not lead to the outside
 }
+
+func (e exit) carries(r netlink.Route) bool { return e.gateway == addrOf(r.Gw) }
 
 // An exitPlan corrects how the packets of a container leave for the outside.
 type exitPlan struct {
-	others       []netip.Addr // as in containernet.Attachment
-	movesDefault bool
+	others       []netip.Addr   // as in containernet.Attachment
+	movesDefault bool           // the container needs another plan after this one
 	repairs      []func() error // to call in the container's namespace
 }
 
-func (p exitPlan) apply() error {
+func (p *exitPlan) add(repair func() error) { p.repairs = append(p.repairs, repair) }
+
+func (p *exitPlan) apply() error {
 	for _, repair := range p.repairs {
 		if err := repair(); err != nil {
 			return err
@@ -51,8 +47,12 @@ func (p exitPlan) apply() error {
 
 func isDefault(r netlink.Route) bool { return vxlan.Prefix(r.Dst).Bits() <= 0 }
 
+func defaultsIn(table int, routes []netlink.Route) []netlink.Route {
+	return slices.DeleteFunc(slices.Clone(routes), func(r netlink.Route) bool { return r.Table != table || !isDefault(r) })
+}
+
 // findExits returns the addresses of the current namespace that are on a veth, in a subnet of the host.
-func findExits(segments []containernet.Segment, hostAddrs, addrs []netlink.Addr) (exits []exit) {
+func findExits(h containernet.Host, segments []containernet.Segment, hostAddrs, addrs []netlink.Addr) (exits []exit) {
 	for _, a := range addrs {
 		prefix := vxlan.Prefix(a.IPNet)
 		i := slices.IndexFunc(hostAddrs, func(b netlink.Addr) bool { return vxlan.Prefix(b.IPNet).Masked() == prefix.Masked() })
@@ -62,7 +62,7 @@ func findExits(segments []containernet.Segment, hostAddrs, addrs []netlink.Addr)
 		if link, err := netlink.LinkByIndex(a.LinkIndex); err != nil || link.Type() != "veth" || link.Attrs().Flags&net.FlagUp == 0 {
 			continue
 		}
-		e := exit{addr: prefix.Addr(), gateway: addrOf(hostAddrs[i].IP), link: a.LinkIndex}
+		e := exit{addr: prefix.Addr(), gateway: addrOf(hostAddrs[i].IP), link: a.LinkIndex, internal: slices.Contains(h.InternalSubnets, prefix.Masked())}
 		if at := slices.IndexFunc(segments, func(s containernet.Segment) bool { return s.Subnet.Contains(e.addr) }); at >= 0 {
 			e.own, e.internal = true, segments[at].Internal
 		}
@@ -71,9 +71,8 @@ func findExits(segments []containernet.Segment, hostAddrs, addrs []netlink.Addr)
 	return exits
 }
 
-// planExits examines the current namespace, which has the addresses addrs.
-func planExits(containers []containernet.Container, segments []containernet.Segment, hostAddrs, addrs []netlink.Addr) (p exitPlan, err error) {
-	exits := findExits(segments, hostAddrs, addrs)
+// planExits examines the current namespace.
+func planExits(exits []exit, published publishedPorts) (p exitPlan, err error) {
 	for _, e := range exits {
 		if !e.own {
 			p.others = append(p.others, e.addr)
@@ -83,103 +82,70 @@ func planExits(containers []containernet.Container, segments []containernet.Segm
 	if err != nil {
 		return p, err
 	}
-	routes = slices.DeleteFunc(routes, func(r netlink.Route) bool { return !isDefault(r) })
-	if len(exits) < 2 || !hasEngineDefault(exits, routes) {
+	defaults := defaultsIn(unix.RT_TABLE_MAIN, routes)
+	if len(exits) < 2 || !hasEngineDefault(exits, defaults) {
 		exits = nil
 	}
-	p.leaveInternal(exits, routes)
-	rules, err := netlink.RuleList(unix.AF_INET)
-	if unavailable(err) || err == nil && len(rules) > 0 && rules[0].Protocol == 0 { // before Linux 4.17, rules have neither protocols nor ports
-		return p, nil
+	p.restoreDisplaced(defaultsIn(displacedTable, routes), defaults)
+	p.leaveInternal(exits, defaults)
+	if !p.movesDefault {
+		err = p.routeBySource(exits, published, routes)
 	}
-	p.routeBySource(exits, serverPorts(containers, exits), routes, rules)
 	return p, err
 }
 
 // hasEngineDefault reports whether the default routes are still those of the engine. A container that
 // has deleted or replaced them, for example to use a VPN, must not get another way out.
-func hasEngineDefault(exits []exit, defaults []netlink.Route) (found bool) {
+func hasEngineDefault(exits []exit, defaults []netlink.Route) bool {
 	for _, r := range defaults {
-		if r.Table != unix.RT_TABLE_MAIN {
-			continue
-		}
-		if found = slices.ContainsFunc(exits, func(e exit) bool { return e.gateway == addrOf(r.Gw) }); !found {
-			break
+		if !slices.ContainsFunc(exits, func(e exit) bool { return e.carries(r) }) {
+			return false
 		}
 	}
-	return found
+	return len(defaults) > 0
 }
 
-// leaveInternal overrides a default route that leads into an internal network, if the container has another.
+// leaveInternal replaces the default routes into meshkv's internal networks, if the container has an ordinary network.
 func (p *exitPlan) leaveInternal(exits []exit, defaults []netlink.Route) {
-	first := slices.IndexFunc(defaults, func(r netlink.Route) bool { return r.Table == unix.RT_TABLE_MAIN })
 	open := slices.IndexFunc(exits, func(e exit) bool { return e.own && !e.internal })
 	if open < 0 {
 		open = slices.IndexFunc(exits, func(e exit) bool { return !e.internal })
 	}
-	if first < 0 || open < 0 || !slices.ContainsFunc(exits, func(e exit) bool { return e.internal && e.link == defaults[first].LinkIndex }) {
-		return
+	for _, r := range defaults {
+		if open >= 0 && slices.ContainsFunc(exits, func(e exit) bool { return e.own && e.internal && e.carries(r) }) {
+			p.movesDefault = true
+			p.add(func() error { return moveDefault(r, exits[open]) })
+		}
 	}
-	p.movesDefault = true
-	p.repairs = append(p.repairs, func() error { // the engine does not restore its route if the container leaves the other network
-		return netlink.RouteReplace(&netlink.Route{LinkIndex: defaults[first].LinkIndex, Gw: defaults[first].Gw, Priority: standbyMetric})
-	}, func() error {
-		return netlink.RouteReplace(&netlink.Route{LinkIndex: exits[open].link, Gw: exits[open].gateway.AsSlice()})
-	})
 }
 
-// firstEphemeralPort is the default of Linux.
-const firstEphemeralPort = 32768
-
-// serverPorts returns the ports below the ephemeral ones, and the span of those above that the container publishes.
-func serverPorts(containers []containernet.Container, exits []exit) []netlink.RulePortRange {
-	var high []uint16
-	for _, c := range containers {
-		if slices.ContainsFunc(exits, func(e exit) bool { return e.addr == c.Addr }) {
-			high = slices.DeleteFunc(slices.Clone(c.Ports), func(port uint16) bool { return port < firstEphemeralPort || port == 0xffff }) // a rule cannot have the last port
-		}
+// moveDefault does not use RouteReplace, which would overwrite a route that the container has set meanwhile.
+func moveDefault(old netlink.Route, to exit) error {
+	moved := &netlink.Route{LinkIndex: to.link, Gw: to.gateway.AsSlice(), Priority: old.Priority, Protocol: old.Protocol}
+	err := netlink.RouteAppend(moved)
+	added := err == nil
+	if !added && !errors.Is(err, unix.EEXIST) { // podman adds a default route for each network
+		return err
 	}
-	ranges := []netlink.RulePortRange{{Start: 1, End: firstEphemeralPort - 1}}
-	if len(high) > 0 {
-		ranges = append(ranges, netlink.RulePortRange{Start: slices.Min(high), End: slices.Max(high)})
+	if err := netlink.RouteDel(&old); errors.Is(err, unix.ESRCH) && added {
+		return netlink.RouteDel(moved)
+	} else if err != nil {
+		return err
 	}
-	return ranges
+	return netlink.RouteReplace(&netlink.Route{Table: displacedTable, LinkIndex: old.LinkIndex, Gw: old.Gw, Priority: to.link})
 }
 
-func (p *exitPlan) routeBySource(exits []exit, ports []netlink.RulePortRange, defaults []netlink.Route, have []netlink.Rule) {
-	specific := netlink.NewRule()
-	specific.Priority, specific.Table, specific.SuppressPrefixlen = specificPriority, unix.RT_TABLE_MAIN, 0
-	var want []netlink.Rule
-	if len(exits) > 0 {
-		want = append(want, *specific)
-	}
-	for _, e := range exits {
-		r := netlink.NewRule()
-		r.Priority, r.Table, r.Src = sourcePriority, firstTable+e.link, vxlan.IPNet(netip.PrefixFrom(e.addr, 32))
-		for _, span := range ports {
-			r.Sport = &span
-			want = append(want, *r)
+// restoreDisplaced undoes moveDefault once the container has left the network to which the route has moved. The
+// engine believes that its own route is still in place. A route that the container has deleted stays deleted.
+func (p *exitPlan) restoreDisplaced(displaced, defaults []netlink.Route) {
+	for _, r := range displaced {
+		if _, err := netlink.LinkByIndex(r.Priority); !errors.As(err, new(netlink.LinkNotFoundError)) {
+			continue
 		}
-		if !slices.ContainsFunc(defaults, func(d netlink.Route) bool { return d.Table == r.Table }) {
-			p.repairs = append(p.repairs, func() error {
-				return netlink.RouteReplace(&netlink.Route{Table: r.Table, LinkIndex: e.link, Gw: e.gateway.AsSlice()})
-			})
+		if len(defaults) == 0 && !p.movesDefault {
+			p.movesDefault = true
+			p.add(func() error { return netlink.RouteAdd(&netlink.Route{LinkIndex: r.LinkIndex, Gw: r.Gw}) })
 		}
-	}
-	contains := func(rules []netlink.Rule, a netlink.Rule) bool {
-		return slices.ContainsFunc(rules, func(b netlink.Rule) bool {
-			return a.Priority == b.Priority && a.Table == b.Table && a.Src.String() == b.Src.String() && reflect.DeepEqual(a.Sport, b.Sport)
-		})
-	}
-	for _, r := range want {
-		r.Protocol = unix.RTPROT_KERNEL
-		if !contains(have, r) {
-			p.repairs = append(p.repairs, func() error { return netlink.RuleAdd(&r) })
-		}
-	}
-	for _, r := range have {
-		if (r.Priority == sourcePriority || r.Priority == specificPriority) && r.Protocol == unix.RTPROT_KERNEL && !contains(want, r) { // of a network that it has left
-			p.repairs = append(p.repairs, func() error { return netlink.RuleDel(&r) })
-		}
+		p.add(func() error { return netlink.RouteDel(&r) })
 	}
 }

@@ -110,7 +110,7 @@ func TestForwardFirst(t *testing.T) {
 			Aliases: func(string, netip.Addr) []client.ServiceInstance {
 				return []client.ServiceInstance{{Service: client.Service{Name: "c", Address: "10.42.0.2"}}}
 			},
-			ForwardFirst: func(name string) bool { return name != "web.service.test" },
+			ForwardFirst: func(name string, from netip.Addr) bool { return name != "web.service.test" },
 			Forwarders:   forwardTo(forwarders...),
 		}
 	}
@@ -142,7 +142,7 @@ func TestForwarderIsBusy(t *testing.T) {
 			}
 			return []client.ServiceInstance{{Service: client.Service{Name: "c", Address: "10.42.0.2"}}}
 		},
-		ForwardFirst: func(string) bool { return true },
+		ForwardFirst: func(string, netip.Addr) bool { return true },
 		Forwarders:   forwardTo(),
 	})
 	for range maxForwards {

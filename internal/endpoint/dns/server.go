@@ -68,7 +68,7 @@ type Options struct {
 	Aliases func(name string, from netip.Addr) []client.ServiceInstance
 	// ForwardFirst, if set, reports whether the forwarders take precedence over Aliases for a
 	// name. The instances then answer only if the forwarders lack the name, or do not respond.
-	ForwardFirst func(name string) bool
+	ForwardFirst func(name string, from netip.Addr) bool
 	// Exclusive, if set, reports whether only Aliases can answer a name for the client. Such a
 	// name is neither a short name nor forwarded.
 	Exclusive func(name string, from netip.Addr) bool

@@ -40,7 +40,7 @@ type zone struct {
 	shortNames   bool
 	maxAddresses int
 	aliased      func(name string, from netip.Addr) []client.ServiceInstance // may be nil
-	forwardFirst func(name string) bool                                      // may be nil
+	forwardFirst func(name string, from netip.Addr) bool                     // may be nil
 	exclusive    func(name string, from netip.Addr) bool                     // may be nil
 	forwardOnly  func(name string, from netip.Addr) bool                     // may be nil
 }
@@ -83,7 +83,7 @@ func (z *zone) answer(r *dns.Msg, size int, from netip.Addr) (upstream string, f
 	exclusive := !inZone && z.exclusive != nil && z.exclusive(strings.TrimSuffix(name, "."), from)
 	if len(instances) > 0 {
 		exists = b.addContainers(instances)
-		if exists && !exclusive && z.forwardFirst != nil && z.forwardFirst(strings.TrimSuffix(name, ".")) {
+		if exists && !exclusive && z.forwardFirst != nil && z.forwardFirst(strings.TrimSuffix(name, "."), from) {
 			r.Authoritative = true
 			return q.Name, true
 		}

@@ -1,0 +1,86 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/meshkv/meshkv/internal/containernet"
+)
+
+// A nameCache holds the results of namesOf. A host may have hundreds of stopped containers, which are too many to
+// inspect after each event. The keys are those of listedContainer.revision. A map is never modified.
+type nameCache map[string]containernet.NetworkNames
+
+// revision changes when the container is renamed, starts, stops, or joins or leaves a network.
+func (l listedContainer) revision() string {
+	return fmt.Sprint(l.ID, l.Names, l.State, slices.Sorted(maps.Keys(l.NetworkSettings.Networks)))
+}
+
+func (e *engine) Names(ctx context.Context, networks []string) (containernet.NetworkNames, error) {
+	listed, err := e.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+	previous, _ := e.names.Load().(nameCache)
+	all, cache := containernet.NetworkNames{}, nameCache{}
+	for _, l := range listed {
+		if !slices.ContainsFunc(networks, func(n string) bool { _, joined := l.NetworkSettings.Networks[n]; return joined }) {
+			continue
+		}
+		names, ok := previous[l.revision()]
+		if !ok {
+			if names, err = e.namesOf(ctx, l); err != nil {
+				maps.Copy(cache, previous) // the next call continues here
+				break
+			}
+		}
+		cache[l.revision()] = names
+		for _, network := range networks {
+			all[network] = append(all[network], names[network]...)
+		}
+	}
+	e.names.Store(cache)
+	return all, err
+}
+
+// namesOf returns the names of one container on each of its networks.
+func (e *engine) namesOf(ctx context.Context, l listedContainer) (containernet.NetworkNames, error) {
+	var details struct {
+		Config          struct{ Hostname string }
+		NetworkSettings networkSettings
+	}
+	if err := e.call(ctx, "GET", "/containers/"+l.ID+"/json", nil, &details); err != nil && !errors.Is(err, errNotFound) {
+		return nil, err
+	}
+	names := containernet.NetworkNames{}
+	for network, endpoint := range details.NetworkSettings.Networks {
+		names[network] = append(endpoint.Aliases, l.name(), details.Config.Hostname)
+	}
+	return names, nil
+}
+
+func (e *engine) InternalSubnets(ctx context.Context) (subnets []netip.Prefix, err error) {
+	var networks []struct {
+		network
+		Internal bool
+	}
+	err = e.call(ctx, "GET", "/networks", nil, &networks)
+	for _, n := range networks {
+		for _, config := range n.IPAM.Config {
+			if subnet, err := netip.ParsePrefix(config.Subnet); err == nil && n.Internal {
+				subnets = append(subnets, subnet.Masked())
+			}
+		}
+	}
+	return subnets, err
+}
+
+// Names is empty, because CNI has neither names nor stopped containers.
+func (c *cni) Names(context.Context, []string) (containernet.NetworkNames, error) { return nil, nil }
+
+// InternalSubnets is empty, because CNI has no such networks.
+func (c *cni) InternalSubnets(context.Context) ([]netip.Prefix, error) { return nil, nil }

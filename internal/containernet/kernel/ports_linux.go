@@ -1,0 +1,80 @@
+package kernel
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"net/netip"
+	"regexp"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/meshkv/meshkv/internal/containernet"
+)
+
+// publishedPorts holds the published ports at each address of a container. It is empty until the engine lists the container.
+type publishedPorts map[netip.Addr][]containernet.Port
+
+// portMapping matches the protocol and the destination in a rule of the CNI plugin portmap.
+var portMapping = regexp.MustCompile(`-p (\w+) .*-j DNAT --to-destination (\S+)`)
+
+// findPublished returns the ports of the container that has these exits. It must run in the host's namespace.
+func findPublished(h containernet.Host, exits []exit) (publishedPorts, error) {
+	if len(exits) < 2 { // the replies need no rules
+		return nil, nil
+	}
+	if h.Runtime == containernet.CNI { // which keeps no record of the ports
+		nat, err := table{name: "nat"}.list(context.Background()) // run has a timeout
+		return mappedPorts(nat, exits), err
+	}
+	published := publishedPorts{}
+	for _, c := range h.Containers {
+		if slices.ContainsFunc(exits, func(e exit) bool { return e.addr == c.Addr }) {
+			for _, e := range exits { // the engine does not report which address it has chosen
+				published[e.addr] = c.Ports
+			}
+		}
+	}
+	return published, nil
+}
+
+// mappedPorts finds the published ports in a listing of the table nat.
+func mappedPorts(nat string, exits []exit) publishedPorts {
+	published := publishedPorts{}
+	for _, e := range exits {
+		published[e.addr] = nil
+	}
+	for _, match := range portMapping.FindAllStringSubmatch(nat, -1) {
+		if to, err := netip.ParseAddrPort(match[2]); err == nil {
+			published[to.Addr()] = append(published[to.Addr()], containernet.Port{Protocol: match[1], Number: to.Port()})
+		}
+	}
+	return published
+}
+
+// A portRange holds consecutive ports of one IP protocol.
+type portRange struct {
+	protocol    int
+	first, last uint16
+}
+
+var protocolNumbers = map[string]int{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "sctp": unix.IPPROTO_SCTP}
+
+// portRanges merges adjacent ports, because a container may publish thousands.
+func portRanges(ports []containernet.Port) (ranges []portRange) {
+	byProtocol := func(a, b containernet.Port) int {
+		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Number, b.Number))
+	}
+	for _, port := range slices.SortedFunc(slices.Values(ports), byProtocol) {
+		protocol, previous := protocolNumbers[port.Protocol], len(ranges)-1
+		switch {
+		case port.Number == 0 || port.Number == math.MaxUint16: // Linux rejects these in a rule
+		case previous >= 0 && ranges[previous].protocol == protocol && port.Number <= ranges[previous].last+1:
+			ranges[previous].last = port.Number
+		default:
+			ranges = append(ranges, portRange{protocol, port.Number, port.Number})
+		}
+	}
+	return ranges
+}

@@ -1,0 +1,159 @@
+package kernel
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/containernet/vxlan"
+)
+
+// A container on several networks has one default route, but its engine may publish a port on any of them. A reply
+// through the wrong bridge looks forged, so rules in the container send it through the network of its source address.
+//
+// The rules directly precede that of the main table, so those of a VPN in the container still apply. They
+// match only the published ports, so the container's own connections always follow its default route.
+const (
+	specificPriority = 32764 // looks up the main table, without its default route
+	sourcePriority   = 32765 // looks up the table of the source address
+)
+
+// dynamicAddrSysctl lets a TCP socket that is still connecting choose a new source address if its own has no route.
+const dynamicAddrSysctl = "/proc/sys/net/ipv4/ip_dynaddr"
+
+// A sourceRule is a routing rule in a container. Without a table, it rejects packets.
+type sourceRule struct {
+	from  netip.Addr
+	ports portRange
+	table int
+}
+
+// specificRule is the rule with specificPriority.
+var specificRule = sourceRule{table: unix.RT_TABLE_MAIN}
+
+func (r sourceRule) netlink() *netlink.Rule {
+	n := netlink.NewRule()
+	n.Family, n.Protocol, n.Table = unix.AF_INET, unix.RTPROT_KERNEL, r.table
+	if r == specificRule {
+		n.Priority, n.SuppressPrefixlen = specificPriority, 0
+		return n
+	}
+	n.Priority, n.Src = sourcePriority, vxlan.IPNet(netip.PrefixFrom(r.from, 32))
+	n.IPProto, n.Sport = r.ports.protocol, netlink.NewRulePortRange(r.ports.first, r.ports.last)
+	if r.table == 0 {
+		n.Type = unix.FR_ACT_UNREACHABLE
+	}
+	return n
+}
+
+// listSourceRules returns the rules that routeBySource has added to the current namespace.
+func listSourceRules() (own []sourceRule, supported bool, err error) {
+	rules, err := netlink.RuleList(unix.AF_INET)
+	if unavailable(err) || err == nil && len(rules) > 0 && rules[0].Protocol == 0 { // before Linux 4.17, rules have neither protocols nor ports
+		return nil, false, nil
+	}
+	for _, r := range rules {
+		switch {
+		case r.Protocol != unix.RTPROT_KERNEL:
+		case r.Priority == specificPriority:
+			own = append(own, specificRule)
+		case r.Priority == sourcePriority && r.Src != nil && r.Sport != nil:
+			own = append(own, sourceRule{addrOf(r.Src.IP), portRange{r.IPProto, r.Sport.Start, r.Sport.End}, r.Table})
+		}
+	}
+	return own, true, err
+}
+
+// routeBySource plans the rules for the exits that the default route does not serve, and deletes all other rules.
+func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes []netlink.Route) error {
+	have, supported, err := listSourceRules()
+	if err != nil || !supported {
+		return err
+	}
+	var want []sourceRule
+	for _, e := range exits {
+		if defaults := defaultsIn(unix.RT_TABLE_MAIN, routes); len(defaults) == 1 && e.carries(defaults[0]) {
+			continue
+		}
+		replies := replyRules(e, published, have)
+		if len(replies) > 0 && len(defaultsIn(e.table(), routes)) == 0 {
+			p.add(func() error {
+				return netlink.RouteReplace(&netlink.Route{Table: e.table(), LinkIndex: e.link, Gw: e.gateway.AsSlice()})
+			})
+		}
+		stalled, err := stalledRules(e, published[e.addr])
+		if err != nil {
+			return err
+		}
+		if len(without(stalled, have)) > 0 {
+			p.add(func() error { return os.WriteFile(dynamicAddrSysctl, []byte("1"), 0) })
+		}
+		want = slices.Concat(want, replies, stalled)
+	}
+	if len(want) > 0 {
+		want = slices.Insert(want, 0, specificRule)
+	}
+	for _, r := range without(want, have) {
+		p.add(func() error { return netlink.RuleAdd(r.netlink()) })
+	}
+	for _, r := range slices.Backward(without(have, want)) { // specificRule must outlast the others
+		p.add(func() error { return netlink.RuleDel(r.netlink()) })
+	}
+	return nil
+}
+
+// table returns the container's routing table whose default route leads through e.
+func (e exit) table() int { return firstTable + e.link }
+
+// replyRules returns the rules for the ports that are published on e. While those are unknown, it keeps the current rules.
+func replyRules(e exit, published publishedPorts, current []sourceRule) (rules []sourceRule) {
+	ports, known := published[e.addr]
+	if !known {
+		return slices.DeleteFunc(slices.Clone(current), func(r sourceRule) bool { return r.from != e.addr || r.table != e.table() })
+	}
+	for _, r := range portRanges(ports) {
+		rules = append(rules, sourceRule{e.addr, r, e.table()})
+	}
+	return rules
+}
+
+// stalledRules returns rules for the sockets that chose their source address while the default route still led into an
+// internal network. The host drops their packets. Without a route, TCP instead repeats its SYN from the right address
+// (see dynamicAddrSysctl), and UDP reports an error.
+func stalledRules(e exit, published []containernet.Port) (rules []sourceRule, err error) {
+	if !e.own || !e.internal {
+		return nil, nil
+	}
+	var ports []containernet.Port
+	for _, kind := range []struct {
+		protocol string
+		list     func(family uint8) ([]*netlink.Socket, error)
+		state    uint8
+	}{{"tcp", netlink.SocketDiagTCP, netlink.TCP_SYN_SENT}, {"udp", netlink.SocketDiagUDP, netlink.TCP_ESTABLISHED}} {
+		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} { // an IPv6 socket can have an IPv4 peer
+			sockets, err := dump(func() ([]*netlink.Socket, error) { return kind.list(family) })
+			if err != nil && !unavailable(err) {
+				return nil, fmt.Errorf("list sockets: %w", err)
+			}
+			for _, s := range sockets {
+				if s.State == kind.state && addrOf(s.ID.Source) == e.addr && followsDefault(s) {
+					ports = append(ports, containernet.Port{Protocol: kind.protocol, Number: s.ID.SourcePort})
+				}
+			}
+		}
+	}
+	for _, r := range portRanges(without(ports, published)) {
+		rules = append(rules, sourceRule{from: e.addr, ports: r})
+	}
+	return rules, nil
+}
+
+func followsDefault(s *netlink.Socket) bool {
+	routes, err := netlink.RouteGetWithOptions(s.ID.Destination, &netlink.RouteGetOptions{FIBMatch: true})
+	return err == nil && slices.ContainsFunc(routes, isDefault) // fails if there is no route
+}
