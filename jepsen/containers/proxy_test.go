@@ -4,13 +4,17 @@ package containers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -43,8 +47,8 @@ func (h *host) makeHealthy(name string) {
 func (h *host) startProxy(program, port, config, args string) *visitor {
 	path, err := exec.LookPath(program)
 	must(h.t, err)
-	must(h.t, os.WriteFile(h.path("/run/"+program+".yml"), []byte(config), 0o644))
-	flags := []string{"--network", "shop", "-p", port + ":80", "-v", path + ":/proxy:ro", "-v", "/run/" + program + ".yml:/config.yml:ro", "--tmpfs", "/var/lib/nginx"}
+	must(h.t, os.WriteFile(h.path("/var/lib/"+program+".yml"), []byte(config), 0o644))
+	flags := []string{"--network", "shop", "-p", port + ":80", "-v", path + ":/proxy:ro", "-v", "/var/lib/" + program + ".yml:/config.yml:ro", "--tmpfs", "/var/lib/nginx"}
 	libraries, _ := filepath.Glob("/lib*") // the pattern is valid
 	for _, path := range append(libraries, "/usr/lib", "/etc/passwd", "/etc/group") {
 		flags = append(flags, "-v", path+":"+path+":ro")
@@ -65,24 +69,58 @@ func (h *host) startProxy(program, port, config, args string) *visitor {
 type visitor struct {
 	name string
 
-	mu    sync.Mutex     // protects pages
-	pages map[string]int // how often each has arrived
+	mu       sync.Mutex     // protects the fields below
+	pages    map[string]int // how often each has arrived
+	failures []string       // since the last call of takeFailures
 }
 
 func (v *visitor) visit(ctx context.Context, from netlab.Namespace, address string) {
-	browser := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: from.DialContext, DisableKeepAlives: true}}
+	browser := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DialContext: from.DialContext, DisableKeepAlives: true}}
 	request, _ := http.NewRequestWithContext(ctx, "GET", address, nil) // the address is valid
 	for request.Host = "shop.example.com"; wait.Sleep(ctx, 50*time.Millisecond) == nil; {
-		page := "error"
-		if response, err := browser.Do(request); err == nil {
-			if body, err := io.ReadAll(response.Body); err == nil && response.StatusCode == http.StatusOK {
-				page = strings.TrimSpace(string(body))
-			}
-			response.Body.Close()
-		}
+		page, err := fetchPage(&browser, request)
 		v.mu.Lock()
-		v.pages[page]++
+		if err != nil {
+			v.failures = append(v.failures, err.Error())
+		} else {
+			v.pages[page]++
+		}
 		v.mu.Unlock()
+	}
+}
+
+func fetchPage(browser *http.Client, request *http.Request) (string, error) {
+	response, err := browser.Do(request)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return "", errors.New(response.Status)
+	}
+	body, err := io.ReadAll(response.Body)
+	return strings.TrimSpace(string(body)), err
+}
+
+func (v *visitor) takeFailures() (failures []string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	failures, v.failures = v.failures, nil
+	return failures
+}
+
+// limitFailures checks how many requests of each visitor have failed since the last call.
+func limitFailures(t *testing.T, visitors []*visitor, phase string, limit int) {
+	t.Helper()
+	for _, v := range visitors {
+		failures := v.takeFailures()
+		report := t.Logf
+		if len(failures) > limit {
+			report = t.Errorf
+		}
+		if n := len(failures); n > 0 {
+			report("%s, %d requests to %s have failed: %q", phase, n, v.name, slices.Compact(failures))
+		}
 	}
 }
 
@@ -106,7 +144,13 @@ func awaitPages(t *testing.T, visitors []*visitor, page string, count int) {
 	}
 }
 
-// The guide's nginx and Traefik stand before two replicas, through a rolling update and a reboot that swaps addresses.
+// The limits for the failed requests of a visitor.
+const (
+	inFlight  = 1 // a replica that is killed takes its current request with it
+	proxyDown = math.MaxInt
+)
+
+// The guide's nginx and Traefik stand before two replicas, through a rolling update and a reboot of each host that swaps addresses.
 func TestGuideProxies(t *testing.T) {
 	needPrograms(t, "nginx", "traefik")
 	t.Parallel()
@@ -124,36 +168,21 @@ func TestGuideProxies(t *testing.T) {
 				front.startProxy("nginx", "80", "daemon off; pid /pid; events {} http { access_log off;"+recipes[1]+"}", "-e stderr -c /config.yml"),
 				front.startProxy("traefik", "81", recipes[2], "--global.checknewversion=false --global.sendanonymoususage=false --providers.file.filename=/config.yml"),
 			}
+			awaitPages(t, visitors, "old-h1", 1)
+			limitFailures(t, visitors, "before the proxy has started", proxyDown)
 			for _, h := range front.site.hosts {
 				awaitPages(t, visitors, "old-"+h.name, 1)
 				h.startReplica("new-" + h.name)
 				awaitPages(t, visitors, "old-"+h.name, 20)
 				h.makeHealthy("new-" + h.name)
 				awaitPages(t, visitors, "new-"+h.name, 1)
+				limitFailures(t, visitors, "while a replica starts", 0)
 				h.run(runtime, "stop", "old-"+h.name)
 				awaitPages(t, visitors, "new-"+h.name, 20)
+				limitFailures(t, visitors, "while a replica stops", inFlight)
 			}
-
-			addr := back.adopt("new-h2", "shop").addr
-			back.run("cp", "-r", "/etc/containers", "/var/lib/etc") // podman's networks; only /var/lib is on the disk
-			back.powerOff()
-			back.boot()
-			back.run("cp", "-rT", "/var/lib/etc", "/etc/containers")
-			back.run("meshkv", "net", "guard")
-			back.startEngine()
-			back.runScript("admin", "echo admin >/index.html; httpd -f -p 8080", "--network", "shop", "--ip", addr.String())
-			back.run(runtime, "start", "new-h2")
-			// The agent brings the old names back, and is then too slow to take the new ones.
-			back.startAgent()
-			front.awaitLookup("nginx", "web.shop.meshkv", addr.String())
-			back.agent.stop(syscall.SIGKILL)
-			back.startDaemon()
-			time.Sleep(6 * time.Second) // the daemon restores the tunnel without its agent
-			back.startAgent()
-			front.awaitPing("nginx", "admin.shop.meshkv", pingReplied)
-			awaitPages(t, visitors, "new-h1", 20)
-			back.makeHealthy("new-h2")
-			awaitPages(t, visitors, "new-h2", 1)
+			rebootBackend(t, front, back, visitors)
+			rebootProxy(t, front, visitors)
 			for _, v := range visitors {
 				seen := v.seen()
 				t.Log(v.name, seen)
@@ -163,4 +192,54 @@ func TestGuideProxies(t *testing.T) {
 			}
 		})
 	}
+}
+
+// rebootAndSwap reboots a host, and gives the address of its replica to another service. It calls whileOff in
+// between, and starts neither the agent nor the daemon.
+func (h *host) rebootAndSwap(whileOff func()) netip.Addr {
+	replica := "new-" + h.name
+	addr := h.adopt(replica, "shop").addr
+	h.run("cp", "-r", "/etc/containers", "/var/lib/etc") // podman's networks; only /var/lib is on the disk
+	h.powerOff()
+	whileOff()
+	h.boot()
+	h.run("cp", "-rT", "/var/lib/etc", "/etc/containers")
+	h.run("meshkv", "net", "guard")
+	h.startEngine()
+	h.runScript("admin", "echo admin >/index.html; httpd -f -p 8080", "--network", "shop", "--ip", addr.String())
+	h.run(h.runtime, "start", replica)
+	return addr
+}
+
+func rebootBackend(t *testing.T, front, back *host, visitors []*visitor) {
+	addr := back.rebootAndSwap(func() {
+		awaitPages(t, visitors, "new-h1", 2)
+		limitFailures(t, visitors, "while the other host loses power", inFlight)
+	})
+	// The agent brings the old names back, and is then too slow to take the new ones.
+	back.startAgent()
+	front.awaitLookup("nginx", "web.shop.meshkv", addr.String())
+	back.agent.stop(syscall.SIGKILL)
+	back.startDaemon()
+	time.Sleep(6 * time.Second) // the daemon restores the tunnel without its agent
+	back.startAgent()
+	front.awaitPing("nginx", "admin.shop.meshkv", pingReplied)
+	awaitPages(t, visitors, "new-h1", 20)
+	back.makeHealthy("new-h2")
+	awaitPages(t, visitors, "new-h2", 1)
+	limitFailures(t, visitors, "while the other host boots", 0)
+}
+
+// rebootProxy starts the proxies before meshkv, as a restart policy does.
+func rebootProxy(t *testing.T, front *host, visitors []*visitor) {
+	front.rebootAndSwap(func() {})
+	front.run(front.runtime, "start", "nginx", "traefik")
+	front.startAgent()
+	front.startDaemon()
+	awaitPages(t, visitors, "new-h2", 1)
+	limitFailures(t, visitors, "while the proxy's host is down", proxyDown)
+	awaitPages(t, visitors, "new-h2", 20)
+	front.makeHealthy("new-h1")
+	awaitPages(t, visitors, "new-h1", 20)
+	limitFailures(t, visitors, "after the proxy's host has booted", 0)
 }
