@@ -90,16 +90,6 @@ func (n NetworkStatus) ReadyHosts() (count int) {
 	return count
 }
 
-// failures describes each live host that cannot create the network.
-func (n NetworkStatus) failures() (failures []string) {
-	for _, h := range n.Hosts {
-		if !n.Removed && h.Problem != "" && h.Agent == client.MemberAlive {
-			failures = append(failures, h.Name+": "+h.Problem)
-		}
-	}
-	return failures
-}
-
 // A SegmentStatus describes a network on one host.
 type SegmentStatus struct {
 	Name    string              `json:"name"`

@@ -168,7 +168,7 @@ func (b *blockSurvey) run(ctx context.Context, hosts []Host) (err error) {
 	if len(f.silent) > 0 {
 		b.Logger.Info("choosing a subnet without the routes and connections of some hosts", "hosts", joinSome(f.silent, ", "))
 	}
-	b.uses, b.done = append(f.uses, summarize(own, q.Ranges)...), err == nil
+	b.uses, b.done = append(f.uses(), summarize(own, q.Ranges)...), err == nil
 	return err
 }
 

@@ -3,58 +3,37 @@ package containernet
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
-const (
-	// refusedPrefix precedes the name of a network that could not be created, in a key that no host
-	// acts on. Version 0.5 kept such a network, so scripts follow up with "net rm", which must succeed.
-	refusedPrefix = "network/refused/"
-	refusedTTL    = 10 * time.Minute
-)
+const surveyDenied = "the hosts were not asked for the names and addresses that they use, which needs read and write permission on " + HostsKeyspace + "/network/"
 
 // CreateOptions configure [CreateNetwork].
 type CreateOptions struct {
-	// Partial keeps the network even if some hosts cannot create it. They retry until they can.
-	Partial bool
+	// Strict defines a new network only if every host answers, and reports no obstacle.
+	Strict bool
 	// Uses are those of the caller's machine, whose daemon may not answer.
 	Uses []Use
 }
 
 // CreateNetwork defines a named network, unless it exists, and waits briefly for the hosts. It needs
 // no quorum. A zero d.Range selects the range of the other networks, or else one that no host uses.
-// If a live host cannot create a new network, the network is not kept.
+//
+// All checks precede the definition, which is never withdrawn, because another caller may rely on it.
+// A host that cannot create a defined network reports that in the status, and retries.
 func CreateNetwork(ctx context.Context, c client.Cluster, catalog client.ServiceCatalog, d Definition, o CreateOptions) (NetworkStatus, error) {
-	isNew, notes, err := define(ctx, c, d, o)
+	notes, err := define(ctx, c, d, o)
 	if err != nil {
 		return NetworkStatus{}, err
 	}
-	n, err := awaitChange(ctx, c, catalog, d.Name, notes)
-	if !isNew || o.Partial || err == nil && len(n.failures()) == 0 || len(n.Containers) > 0 {
-		return n, err
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
-	defer cancel()
-	if _, err := deleteKey(ctx, c, definitionPrefix+d.Name); err != nil {
-		return n, fmt.Errorf("withdraw the network after a failure: %w; run 'meshkv net rm %s'", err, d.Name)
-	}
-	if err != nil {
-		return n, fmt.Errorf("the network was not kept, because the state of the hosts is unknown: %w", errors.Unwrap(err))
-	}
-	err = refuse(ctx, c, d.Name, notCreated(n, n.failures(), partialHint))
-	_, _ = AwaitHosts(ctx, c, catalog, d.Name) // the hosts remove it in any case
-	return NetworkStatus{}, err
+	return awaitChange(ctx, c, catalog, d.Name, notes)
 }
-
-const partialHint = ". To create it on the other hosts meanwhile, pass --partial"
 
 // A NotCreatedError says which hosts cannot create a network. It matches client.ErrConflict.
 type NotCreatedError struct {
@@ -64,30 +43,13 @@ type NotCreatedError struct {
 
 func (e NotCreatedError) Unwrap() error { return e.error }
 
-func notCreated(n NetworkStatus, failures []string, hint string) error {
-	n.Removed = true
-	return NotCreatedError{fmt.Errorf("%w: the network %s was not created. %s%s", client.ErrConflict, n.Name, joinSome(failures, ". "), hint), n}
-}
-
 // status describes a network that the answers have prevented.
 func (f findings) status(d Definition) NetworkStatus {
-	n := NetworkStatus{Name: d.Name, Range: d.Range, Removed: true, Containers: []ContainerStatus{}}
+	n := NetworkStatus{Name: d.Name, Range: d.Range, Internal: d.Internal, Removed: true, Hosts: []SegmentStatus{}, Containers: []ContainerStatus{}}
 	for _, a := range f.answers {
 		n.Hosts = append(n.Hosts, SegmentStatus{Name: a.Host, Agent: client.MemberAlive, Problem: a.Obstacle})
 	}
 	return n
-}
-
-// refuse records that a network was not kept, and returns the reason.
-func refuse(ctx context.Context, c client.Cluster, name string, reason error) error {
-	ks, err := c.Keyspace(ctx, HostsKeyspace)
-	if err == nil {
-		_, err = ks.Put(ctx, refusedPrefix+name, nil, &client.PutOptions{TTL: refusedTTL})
-	}
-	if errors.Is(err, client.ErrDenied) {
-		return reason
-	}
-	return errors.Join(reason, err)
 }
 
 // joinSome is like strings.Join, but abbreviates a long list.
@@ -99,13 +61,13 @@ func joinSome(items []string, separator string) string {
 }
 
 // define stores a definition, unless it exists, or a survey shows that its name or its addresses are in use.
-func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions) (isNew bool, notes []string, err error) {
+func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions) (notes []string, err error) {
 	if err := CheckName(d.Name); err != nil {
-		return false, nil, err
+		return nil, err
 	}
 	hosts, inUse, exists, err := compareDefinition(ctx, c, d)
 	if exists || err != nil {
-		return false, nil, err
+		return nil, err
 	}
 	q := question{Network: d.Name}
 	switch {
@@ -118,27 +80,28 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	}
 	f, err := survey(ctx, c, hosts, q)
 	if err != nil {
-		return false, nil, err
+		return nil, err
 	}
-	if failures, hint := f.obstacles(o.Partial); len(failures) > 0 {
-		return false, nil, refuse(ctx, c, d.Name, notCreated(f.status(d), failures, hint))
+	if obstacles := f.obstacles(o.Strict); len(obstacles) > 0 {
+		err := fmt.Errorf("%w: the network %s was not created. %s", client.ErrConflict, d.Name, joinSome(obstacles, ". "))
+		return nil, NotCreatedError{err, f.status(d)}
 	}
 	if hosts, inUse, exists, err = compareDefinition(ctx, c, d); exists || err != nil { // another caller may have been faster
-		return false, nil, err
+		return nil, err
 	}
-	f.uses = append(f.uses, slices.DeleteFunc(slices.Clone(o.Uses), func(u Use) bool { return u.Closed })...) // only the daemon can judge closed ones
+	f.known = append(f.known, slices.DeleteFunc(slices.Clone(o.Uses), func(u Use) bool { return u.Closed })...) // only the daemon can judge closed ones
 	if inUse.IsValid() {
 		d.Range = inUse
 	} else if len(q.Ranges) > 0 {
-		if d.Range, err = chooseRange(q.Ranges, hosts, f.uses); err != nil {
-			return false, nil, refuse(ctx, c, d.Name, NotCreatedError{err, f.status(d)})
+		if d.Range, err = f.selectRange(q.Ranges, hosts, o.Strict); err != nil {
+			return nil, NotCreatedError{err, f.status(d)}
 		}
 	}
 	ks, err := c.Keyspace(ctx, HostsKeyspace)
 	if err == nil {
 		err = putJSON(ctx, ks, definitionPrefix+d.Name, d.record(), &client.PutOptions{Durable: true})
 	}
-	return err == nil, f.creationNotes(q, d.Range), err
+	return f.creationNotes(q, d.Range), err
 }
 
 func compareDefinition(ctx context.Context, c client.Cluster, d Definition) (hosts []Host, inUse netip.Prefix, exists bool, err error) {
@@ -174,18 +137,37 @@ func checkDefinition(d Definition, hosts []Host, definitions []Definition) (exis
 }
 
 // obstacles returns why the network must not be defined. A name of Swarm's is never taken.
-func (f findings) obstacles(partial bool) (failures []string, hint string) {
+func (f findings) obstacles(strict bool) (obstacles []string) {
 	for _, a := range f.answers {
-		if a.SwarmHasName {
-			return []string{a.Host + ": " + a.Obstacle}, ""
-		} else if a.Obstacle != "" && !partial {
-			failures = append(failures, a.Host+": "+a.Obstacle)
+		if a.SwarmHasName || strict && a.Obstacle != "" {
+			obstacles = append(obstacles, a.Host+": "+a.Obstacle)
 		}
 	}
-	if f.lacksManager() && len(f.silentDocker) > 0 && !partial {
-		failures = append(failures, "Only a Swarm manager knows whether the name is free, and none has answered; start or upgrade 'meshkv net run' on "+joinSome(f.silentDocker, ", "))
+	if strict && f.denied {
+		return []string{surveyDenied}
+	} else if strict && len(f.silent) > 0 {
+		obstacles = append(obstacles, joinSome(f.silent, ", ")+": no answer; start or upgrade 'meshkv net run' there")
 	}
-	return failures, partialHint
+	return obstacles
+}
+
+// selectRange returns a range that suits all hosts. If there is none, and strict is false, it accepts
+// one that conflicts only on hosts with a firm use in it. Such a host rejects the range by itself, and retries.
+func (f findings) selectRange(candidates []netip.Prefix, hosts []Host, strict bool) (netip.Prefix, error) {
+	chosen, conflict := chooseRange(candidates, hosts, f.uses())
+	if conflict == nil || strict {
+		return chosen, conflict
+	}
+	for _, r := range candidates {
+		rest := f
+		rest.answers = slices.DeleteFunc(slices.Clone(f.answers), func(a answer) bool {
+			return slices.ContainsFunc(a.Uses, func(u Use) bool { return u.Firm && u.Prefix.Overlaps(r) })
+		})
+		if _, err := chooseRange([]netip.Prefix{r}, hosts, rest.uses()); err == nil {
+			return r, nil
+		}
+	}
+	return netip.Prefix{}, conflict
 }
 
 // lacksManager reports whether a worker of a Swarm has answered, but no manager.
@@ -199,7 +181,7 @@ func (f findings) lacksManager() bool {
 // creationNotes explains the choice of the range, and says what could not be checked.
 func (f findings) creationNotes(q question, chosen netip.Prefix) (notes []string) {
 	if f.denied {
-		return []string{"the hosts were not asked for the names and addresses that they use, which needs read and write permission on " + HostsKeyspace + "/network/"}
+		return []string{surveyDenied}
 	}
 	if f.lacksManager() {
 		notes = append(notes, fmt.Sprintf("no Swarm manager has answered, and workers know only the networks of their own containers; if 'docker network ls' on a manager lists an overlay network %s, run 'meshkv net rm %[1]s'", q.Network))
@@ -207,9 +189,9 @@ func (f findings) creationNotes(q question, chosen netip.Prefix) (notes []string
 	if len(q.Ranges) == 0 {
 		return notes
 	}
-	if u, used := useIn(chosen, f.uses); used {
+	if u, used := useIn(chosen, f.uses()); used {
 		notes = append(notes, fmt.Sprintf("the range overlaps %s; hosts still reach that, but containers need 'meshkv net run --allow-route'", u.What))
-	} else if u, used := useIn(q.Ranges[0], f.uses); used {
+	} else if u, used := useIn(q.Ranges[0], f.uses()); used {
 		notes = append(notes, fmt.Sprintf("the usual range %v overlaps %s", q.Ranges[0], u.What))
 	}
 	if len(f.silent) > 0 {
@@ -236,11 +218,8 @@ func undefine(ctx context.Context, c client.Cluster, catalog client.ServiceCatal
 	if err != nil {
 		return nil, err
 	}
-	refused, _ := deleteKey(ctx, c, refusedPrefix+name) // otherwise it expires
 	n, err := FindNetwork(networks, name)
-	if err != nil && refused {
-		return nil, nil
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
 	var names []string

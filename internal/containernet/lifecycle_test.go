@@ -19,6 +19,16 @@ func (h *testHost) createAndWait(d Definition, o CreateOptions) (NetworkStatus, 
 	return CreateNetwork(h.t.Context(), h.options.Cluster, h.options.Catalog, d, o)
 }
 
+// failures returns the problems that the hosts report for the network.
+func failures(n NetworkStatus) (problems []string) {
+	for _, h := range n.Hosts {
+		if h.Problem != "" {
+			problems = append(problems, h.Problem)
+		}
+	}
+	return problems
+}
+
 func useOf(prefix string) Use { return Use{Prefix: netip.MustParsePrefix(prefix), What: prefix} }
 
 func (h *testHost) use(prefix string) { h.kernel.with(func() { h.kernel.uses = []Use{useOf(prefix)} }) }
@@ -112,33 +122,43 @@ func TestHostThatMissedTheSurveyKeepsItsConnections(t *testing.T) {
 		}
 		b.runDaemon()
 		nodetest.Settle(5 * time.Second)
-		if n, err := a.createAndWait(Definition{Name: "shop"}, CreateOptions{}); len(b.segments()) > 0 || !strings.Contains(fmt.Sprint(n.failures()), "10.48.0.7") {
+		if n, err := a.createAndWait(Definition{Name: "shop"}, CreateOptions{}); len(b.segments()) > 0 || !strings.Contains(fmt.Sprint(failures(n)), "10.48.0.7") {
 			t.Errorf("got %+v (%v), want the host to refuse the range", n, err)
 		}
 	})
 }
 
-func TestFailedCreationLeavesNoNetwork(t *testing.T) {
-	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
-		r, shop := &brokenRuntime{fakeRuntime: b.runtime}, Definition{Name: "shop"}
-		r.broken.Store(true)
-		b.kill()
-		b.options.Runtime = r
-		b.runDaemon()
-		a.expectRefusal(shop, CreateOptions{}, "cannot create shop")
-		awaitNetworks(t, []*testHost{a, b})
-		must(t, a.removeNetwork("shop")) // as scripts for version 0.5 do
-		if err := a.removeNetwork("shop"); !errors.Is(err, client.ErrNotFound) {
-			t.Errorf("a second removal = %v, want ErrNotFound", err)
-		}
-		for _, o := range []CreateOptions{{Partial: true}, {}} { // a repetition keeps an existing network
-			if n, err := a.createAndWait(shop, o); len(n.failures()) != 1 {
-				t.Fatalf("got %+v (%v), want the network with one failure", n, err)
-			}
-		}
-		r.broken.Store(false)
-		awaitNetworks(t, []*testHost{a, b}, "shop")
-	})
+func TestHostRetriesAFailedCreation(t *testing.T) {
+	for name, obstruct := range map[string]func(h *testHost) (repair func()){
+		"the runtime is down": func(h *testHost) func() {
+			h.runtime.with(func() { h.runtime.down = true })
+			return func() { h.runtime.with(func() { h.runtime.down = false }) }
+		},
+		"the LAN": func(h *testHost) func() {
+			lan := Use{Prefix: netip.MustParsePrefix("10.48.0.0/24"), What: "the LAN", Firm: true}
+			h.kernel.with(func() { h.kernel.uses = []Use{lan, useOf("10.48.0.7/32")} })
+			return func() { h.kernel.with(func() { h.kernel.uses = nil }) }
+		},
+		"no answer": func(h *testHost) func() { // the record of the stopped daemon keeps an outdated problem
+			h.runtime.with(func() { h.runtime.down = true })
+			nodetest.Settle(2 * runtimeInterval)
+			h.kill()
+			h.runtime.with(func() { h.runtime.down = false })
+			return h.runDaemon
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+				repair, shop := obstruct(b), Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}
+				a.expectRefusal(shop, CreateOptions{Strict: true}, name)
+				if n, err := a.createAndWait(shop, CreateOptions{}); n.ReadyHosts() != 1 || len(failures(n)) != 1 {
+					t.Fatalf("got %+v (%v), want the network with one failure", n, err)
+				}
+				repair()
+				awaitNetworks(t, []*testHost{a, b}, "shop")
+			})
+		})
+	}
 }
 
 func TestSwarmKeepsItsNames(t *testing.T) {
@@ -147,13 +167,13 @@ func TestSwarmKeepsItsNames(t *testing.T) {
 		worker.runtime.with(func() {
 			worker.runtime.role, worker.runtime.inventory.Stopped = SwarmWorker, []StoppedContainer{{Name: "web", Network: "blog", OnSwarm: true}}
 		})
-		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{Partial: true}, "Docker Swarm")
+		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{}, "Docker Swarm")
 		worker.expectRefusal(Definition{Name: "blog"}, CreateOptions{}, "stopped container web")
 
 		// Version 0.5 leaves the same state after a refusal.
 		manager.kill()
-		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{}, "none has answered")
-		if n, err := worker.createAndWait(Definition{Name: "shop"}, CreateOptions{Partial: true}); n.ReadyHosts() != 1 || !strings.Contains(fmt.Sprint(n.Notes), "no Swarm manager") {
+		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{Strict: true}, "no answer")
+		if n, err := worker.createAndWait(Definition{Name: "shop"}, CreateOptions{}); n.ReadyHosts() != 1 || !strings.Contains(fmt.Sprint(n.Notes), "no Swarm manager") {
 			t.Fatalf("got %+v (%v), want the network on the worker, and a note", n, err)
 		}
 		manager.runDaemon()

@@ -68,7 +68,7 @@ func TestOutdatedRecordsConnectNoOtherNetwork(t *testing.T) {
 func (h *testHost) create(name string) error {
 	ctx, cancel := context.WithTimeout(h.t.Context(), time.Second)
 	defer cancel()
-	_, _, err := define(ctx, h.options.Cluster, Definition{Name: name}, CreateOptions{})
+	_, err := define(ctx, h.options.Cluster, Definition{Name: name}, CreateOptions{})
 	return err
 }
 

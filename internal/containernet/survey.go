@@ -44,11 +44,10 @@ type answer struct {
 
 // findings are the result of a survey.
 type findings struct {
-	answers      []answer // sorted by host
-	uses         []Use    // of the members, and of all answers
-	silent       []string // the hosts that have not answered
-	silentDocker []string // those of them that could manage a Swarm
-	denied       bool     // the caller may not ask
+	answers []answer // sorted by host
+	known   []Use    // the uses that need no answer, such as the addresses of the members
+	silent  []string // the hosts that have not answered
+	denied  bool     // the caller may not ask
 }
 
 // survey asks the live hosts of version 0.6 or later. It uses at most half of the time that ctx has left.
@@ -67,15 +66,20 @@ func survey(ctx context.Context, c client.Cluster, hosts []Host, q question) (f 
 			return f, fmt.Errorf("ask the hosts: %w", err)
 		}
 	}
-	f.uses, f.silent = memberUses(members, hosts), silentHosts(hosts, f.answers)
-	f.silentDocker = silentHosts(slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return h.Runtime != Docker || h.Removed }), f.answers)
+	f.known, f.silent = memberUses(members, hosts), silentHosts(hosts, f.answers)
+	return f, nil
+}
+
+// uses returns the known uses, followed by those of all answers.
+func (f findings) uses() []Use {
+	uses := slices.Clone(f.known)
 	for _, a := range f.answers {
 		for _, u := range a.Uses {
 			u.What += " of the host " + a.Host
-			f.uses = append(f.uses, u)
+			uses = append(uses, u)
 		}
 	}
-	return f, nil
+	return uses
 }
 
 func silentHosts(hosts []Host, answers []answer) (names []string) {

@@ -115,7 +115,7 @@ func TestCreateBesideVPNSwarmAndClients(t *testing.T) {
 	checks = append(checks, keepOpen(t, worker.adopt("echo", "bridge").ns, s.outside, s.addOutside("10.112.0.7")))
 
 	must(t, manager.fails(4, "a connection with 10.48.0.7 of the host h2", "meshkv", "net", "create", "blog", "--range", "10.48.0.0/13"))
-	must(t, manager.fails(4, "Docker Swarm", "meshkv", "net", "create", "shop", "--partial"))
+	must(t, manager.fails(4, "Docker Swarm", "meshkv", "net", "create", "shop"))
 	if got := manager.run("meshkv", "net", "ls", "-o", "raw"); got != containernet.NetworkName {
 		t.Errorf("the refusals have left the networks %q", got)
 	}

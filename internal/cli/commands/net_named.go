@@ -29,8 +29,8 @@ func (a *app) netCreateCommand() *cobra.Command {
 			"its containers reach no container of another network. The command needs no quorum, and can be repeated. It waits a\n" +
 			"few seconds for the hosts; one that is unreachable creates the network when it returns.\n" +
 			"The first network selects a range that avoids the hosts' routes, name servers and open connections.\n" +
-			"Exit code 4: the addresses are in use, or a host cannot create the network, for example because its runtime or\n" +
-			"Docker Swarm has another with that name. A new network is then not kept, unless you pass --partial.",
+			"Exit code 4: the addresses are in use, or Docker Swarm has the name, and nothing is created. Or a host cannot create\n" +
+			"the network, for example because its runtime has another with that name; the others keep it, and that host retries.",
 		Example: "  meshkv net create shop\n  meshkv net create backend --internal",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -61,7 +61,7 @@ func (a *app) netCreateCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&addresses, "range", "", "addresses of all named networks; only the first can choose them (default: a free range; 10.48.0.0/13 if possible, for a /16 with /24 subnets)")
 	cmd.Flags().BoolVar(&d.Internal, "internal", false, "keep the network's containers from connecting to the LAN and the internet")
-	cmd.Flags().BoolVar(&o.Partial, "partial", false, "keep the network even if some hosts cannot create it; they retry until they can")
+	cmd.Flags().BoolVar(&o.Strict, "strict", false, "create nothing unless every host confirms that its runtime answers, and that the name and the addresses are free")
 	return a.clientFlagsWithTimeout(cmd, netTimeout, "give up after this long; 0 never gives up")
 }
 
@@ -117,7 +117,7 @@ func (a *app) reportNetwork(n containernet.NetworkStatus) error {
 	if err := a.printDone(n, name, text); err != nil || len(failed) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w: the network cannot be created on %s, for the reason above; 'meshkv net run' retries until that is fixed, or until you run 'meshkv net rm %s'", client.ErrConflict, strings.Join(failed, ", "), name)
+	return fmt.Errorf("%w: the network cannot be created on %s, for the reason above; 'meshkv net run' retries until that is fixed, or until you run 'meshkv net rm %s'. With --strict, 'meshkv net create' first checks every host", client.ErrConflict, strings.Join(failed, ", "), name)
 }
 
 func (a *app) netListCommand() *cobra.Command {
