@@ -68,10 +68,10 @@ export const useHosts = (name = '') => usePolled({ hosts: /** @type {NetworkHost
 const useNetworks = () => usePolled({ names: /** @type {string[] | null} */ (null), containers: /** @type {Instance[] | null} */ (null) }, '', async (signal) => {
   const prefix = 'network/named/'
   const names = [sharedNetwork]
-  for await (const entry of stream(`keys/${keyspace}?prefix=${prefix}&limit=${maxHosts}`, signal)) names.push(`${entry.key}`.slice(prefix.length))
+  for await (const entry of stream(`keys/${keyspace}?prefix=${prefix}&limit=${maxHosts}`, signal)) names.push(`${entry.key}`.slice(prefix.length).replace(/\.internal$/, ''))
   /** @type {Instance[] | null} */
   const instances = showsServices() ? (await request('instances?tag=container', { signal })).instances : null
-  return { names, containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
+  return { names: [...new Set(names)], containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
 })
 
 /** @param {NetworkHost} host */

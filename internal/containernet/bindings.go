@@ -31,12 +31,7 @@ func (d *daemon) definitions() (definitions []Definition, known bool) {
 	if m == nil || !wait.Closed(m.Synced()) {
 		return nil, false
 	}
-	for e := range m.Range(definitionPrefix) {
-		if def, ok := decodeDefinition(e); ok {
-			definitions = append(definitions, def)
-		}
-	}
-	return definitions, true
+	return decodeDefinitions(m.Range(definitionPrefix)), true
 }
 
 // followDefinitions binds the named networks, until ctx is done.
@@ -162,9 +157,6 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 	defer cancel()
 	definitions, known := d.definitions()
 	def, defined := findDefinition(definitions, s.Name)
-	if def.legacy && s.Internal {
-		return errors.New("version 0.5 has defined it again as an ordinary network, but it stays internal on this host; remove it, and create it again")
-	}
 	// The two sides of a partition may have chosen different ranges. The next binding takes that of the definition.
 	if known && (!defined || s.Internal && !def.Internal || def.Range != self.Named.Range) {
 		removed, err := d.removeIfUnused(ctx, self, s)

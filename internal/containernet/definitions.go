@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -20,6 +21,9 @@ import (
 const (
 	// definitionPrefix precedes the name of a network in the key of its definition, in HostsKeyspace.
 	definitionPrefix = "network/named/"
+	// internalSuffix follows the name in the key of an internal network. Version 0.5 ignores such a
+	// key, so it can neither overwrite the definition nor create an ordinary network from it.
+	internalSuffix = ".internal"
 
 	// AwaitHosts waits ownTimeout for the host of the agent, and peerTimeout for the others.
 	ownTimeout, peerTimeout = 20 * time.Second, 3 * time.Second
@@ -29,34 +33,30 @@ const (
 // A Definition asks every host for a named network. It holds no subnets, so concurrent
 // definitions with one name describe the same network.
 type Definition struct {
-	Name     string
-	Range    netip.Prefix // of all named networks
-	Internal bool         // see Policy
-
-	legacy bool // version 0.5 wrote it, possibly over that of an internal network
+	Name     string       `json:"name"`
+	Range    netip.Prefix `json:"range"`              // of all named networks
+	Internal bool         `json:"internal,omitempty"` // see Policy
 }
 
-// A definitionRecord is a stored Definition. That of an internal network has no Range, so that
-// version 0.5 ignores it instead of creating an ordinary network.
-type definitionRecord struct {
-	Name          string       `json:"name"`
-	Range         netip.Prefix `json:"range,omitzero"`
-	InternalRange netip.Prefix `json:"internal_range,omitzero"`
-	Open          bool         `json:"open,omitempty"` // it is not internal on purpose; version 0.5 omits this
-}
-
-func (d Definition) record() definitionRecord {
+func (d Definition) key() string {
 	if d.Internal {
-		return definitionRecord{Name: d.Name, InternalRange: d.Range}
+		return definitionPrefix + d.Name + internalSuffix
 	}
-	return definitionRecord{Name: d.Name, Range: d.Range, Open: true}
+	return definitionPrefix + d.Name
 }
 
-func decodeDefinition(e client.Entry) (d Definition, ok bool) {
-	var r definitionRecord
-	err := json.Unmarshal(e.Value, &r)
-	d = Definition{r.Name, cmp.Or(r.InternalRange, r.Range), r.InternalRange.IsValid(), r.Range.IsValid() && !r.Open}
-	return d, err == nil && e.Key == definitionPrefix+d.Name && CheckName(d.Name) == nil && d.Range.IsValid()
+// decodeDefinitions returns the valid definitions, sorted by name. If a name has both an internal and
+// an ordinary definition, the internal one wins.
+func decodeDefinitions(entries iter.Seq[client.Entry]) []Definition {
+	byName := map[string]Definition{}
+	for e := range entries {
+		var d Definition
+		valid := json.Unmarshal(e.Value, &d) == nil && e.Key == d.key() && CheckName(d.Name) == nil && d.Range.IsValid()
+		if valid && !byName[d.Name].Internal {
+			byName[d.Name] = d
+		}
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b Definition) int { return strings.Compare(a.Name, b.Name) })
 }
 
 func findDefinition(definitions []Definition, name string) (Definition, bool) {
@@ -225,15 +225,14 @@ func readNamed(ctx context.Context, c client.Cluster) (hosts []Host, definitions
 	if err != nil {
 		return nil, nil, err
 	}
+	var entries []client.Entry
 	for e, err := range ks.List(ctx, definitionPrefix, nil) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("list networks: %w", err)
 		}
-		if d, ok := decodeDefinition(e); ok {
-			definitions = append(definitions, d)
-		}
+		entries = append(entries, e)
 	}
-	return hosts, definitions, nil
+	return hosts, decodeDefinitions(slices.Values(entries)), nil
 }
 
 // AwaitHosts waits briefly until the live hosts have created or removed a network, or report why

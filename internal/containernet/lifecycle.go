@@ -99,7 +99,7 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	}
 	ks, err := c.Keyspace(ctx, HostsKeyspace)
 	if err == nil {
-		err = putJSON(ctx, ks, definitionPrefix+d.Name, d.record(), &client.PutOptions{Durable: true})
+		err = putJSON(ctx, ks, d.key(), d, &client.PutOptions{Durable: true})
 	}
 	return f.creationNotes(q, d.Range), err
 }
@@ -233,8 +233,7 @@ func undefine(ctx context.Context, c client.Cluster, catalog client.ServiceCatal
 	if notes, err = noteStopped(ctx, c, name); err != nil {
 		return nil, err
 	}
-	_, err = deleteKey(ctx, c, definitionPrefix+name)
-	return notes, err
+	return notes, deleteDefinition(ctx, c, Definition{Name: name, Internal: n.Internal})
 }
 
 // noteStopped names the stopped containers that the removal of a network affects.
@@ -252,13 +251,18 @@ func noteStopped(ctx context.Context, c client.Cluster, network string) (notes [
 	return notes, err
 }
 
-func deleteKey(ctx context.Context, c client.Cluster, key string) (existed bool, err error) {
+// deleteDefinition first deletes the ordinary definition that an internal one may hide, so that an
+// interruption cannot open the network.
+func deleteDefinition(ctx context.Context, c client.Cluster, d Definition) error {
 	ks, err := c.Keyspace(ctx, HostsKeyspace)
 	if err != nil {
-		return false, err
+		return err
 	}
-	deletion, err := ks.Delete(ctx, key, &client.DeleteOptions{Durable: true})
-	return deletion.Deleted, err
+	_, err = ks.Delete(ctx, Definition{Name: d.Name}.key(), &client.DeleteOptions{Durable: true})
+	if err == nil && d.Internal {
+		_, err = ks.Delete(ctx, d.key(), &client.DeleteOptions{Durable: true})
+	}
+	return err
 }
 
 func awaitChange(ctx context.Context, c client.Cluster, catalog client.ServiceCatalog, name string, notes []string) (NetworkStatus, error) {

@@ -208,13 +208,34 @@ func TestInternalNetworkStaysInternal(t *testing.T) {
 		b.runtime.set(Container{Name: "db", Network: "back", Addr: b.segments()[0].Gateway().Next()})
 		ks, err := a.Node.Keyspace(t.Context(), HostsKeyspace)
 		must(t, err)
-		for _, open := range []bool{false, true} { // as version 0.5 would, and as after a removal that the hosts have missed
-			must(t, putJSON(t.Context(), ks, definitionPrefix+"back", definitionRecord{Name: "back", Range: n.Range, Open: open}, nil))
-			nodetest.Settle(5 * time.Second)
-			if a.segments()[0].Internal == open || !b.segments()[0].Internal {
-				t.Errorf("open: %v; got %+v without containers, and %+v with one", open, a.segments(), b.segments())
-			}
+		// The hosts miss the removal between two definitions.
+		must(t, putJSON(t.Context(), ks, definitionPrefix+"back", Definition{Name: "back", Range: n.Range}, nil))
+		_, err = ks.Delete(t.Context(), Definition{Name: "back", Internal: true}.key(), nil)
+		must(t, err)
+		nodetest.Settle(5 * time.Second)
+		if a.segments()[0].Internal || !b.segments()[0].Internal {
+			t.Errorf("got %+v without containers, and %+v with one", a.segments(), b.segments())
 		}
+	})
+}
+
+func TestOlderClientCannotOpenAnInternalNetwork(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		b.kill()
+		_, err := a.createAndWait(Definition{Name: "back", Internal: true}, CreateOptions{})
+		must(t, err)
+		ks, err := a.Node.Keyspace(t.Context(), HostsKeyspace)
+		must(t, err)
+		_, err = ks.Put(t.Context(), "network/named/back", []byte(`{"name":"back","range":"10.48.0.0/13"}`), nil) // "net create" of version 0.5
+		must(t, err)
+		nodetest.Settle(time.Second)
+		b.runDaemon()
+		awaitNetworks(t, []*testHost{a, b}, "back")
+		if !a.segments()[0].Internal || !b.segments()[0].Internal {
+			t.Errorf("got %+v and %+v, want internal networks", a.segments(), b.segments())
+		}
+		must(t, a.removeNetwork("back"))
+		awaitNetworks(t, []*testHost{a, b})
 	})
 }
 

@@ -120,7 +120,7 @@ func (h *Host) bindAll(definitions []Definition, checkRange func(netip.Prefix) e
 }
 
 // restrict marks the bound networks that are defined as internal. Only unbind removes the mark,
-// because version 0.5 can overwrite the definition with an ordinary one.
+// so that running containers stay restricted if the network is removed and created again.
 func (h *Host) restrict(definitions []Definition) {
 	for _, d := range definitions {
 		if _, bound := h.Named.find(d.Name); bound && d.Internal && !slices.Contains(h.Policy.Internal, d.Name) {
