@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -67,29 +65,6 @@ func (d *daemon) followDefinitions(ctx context.Context) {
 		d.report(ctx, "bindings", err)
 		return err
 	})
-}
-
-// uses is Kernel.Uses without the connections that the containers of removed networks had with their host.
-func (d *daemon) uses() ([]Use, error) {
-	uses, err := d.Kernel.Uses()
-	former := d.formerBlock.Load()
-	return slices.DeleteFunc(uses, func(u Use) bool { return u.Closed && former != nil && former.Overlaps(u.Prefix) }), err
-}
-
-// rangeChecker returns the check of the range of this host's first named network. The host may
-// have missed the survey, and must not cut itself off.
-func (d *daemon) rangeChecker(ctx context.Context, definitions []Definition) func(netip.Prefix) error {
-	self := d.self()
-	hosts := append(peersOf(self, self.admitted), self)
-	var members []client.Member
-	if len(definitions) > 0 && len(self.Named.Networks) == 0 {
-		members, _ = d.Cluster.Members(ctx) // without the agent, the hosts' records provide their addresses
-	}
-	listUses := sync.OnceValues(d.uses)
-	return func(r netip.Prefix) error {
-		uses, err := listUses()
-		return cmp.Or(err, checkBlocks(r, hosts, memberUses(members, hosts)), self.checkOwnUses(r, hosts, uses))
-	}
 }
 
 // syncNetworks creates the networks that the runtime lacks, and removes the named networks that
@@ -161,7 +136,6 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 	if known && (!defined || s.Internal && !def.Internal || def.Range != self.Named.Range) {
 		removed, err := d.removeIfUnused(ctx, self, s)
 		if removed {
-			d.formerBlock.Store(new(self.Block()))
 			return d.changeState(func(h *Host) error { h.unbind(s.Name); return nil })
 		} else if defined && s.Internal && !def.Internal && err == nil {
 			return errors.New("it was created again without --internal, but stays internal on this host until its containers here have stopped")

@@ -97,12 +97,11 @@ type daemon struct {
 	announced            atomic.Pointer[[]byte] // the record that announce wrote last
 	signature, extension signature              // owned by announce
 
-	named       atomic.Pointer[client.Map] // the definitions; nil until the agent answers
-	isolated    atomic.Pointer[[]Segment]  // the named networks whose rules the kernel has
-	askers      *Askers
-	formerBlock atomic.Pointer[netip.Prefix] // of the last network that was removed
-	quarantine  *quarantine                  // that of askers
-	stranded    map[StoppedContainer]bool    // whose failure is logged; owned by syncNetworks
+	named      atomic.Pointer[client.Map] // the definitions; nil until the agent answers
+	isolated   atomic.Pointer[[]Segment]  // the named networks whose rules the kernel has
+	askers     *Askers
+	quarantine *quarantine               // that of askers
+	stranded   map[StoppedContainer]bool // whose failure is logged; owned by syncNetworks
 
 	rosterMu     sync.Mutex  // protects the fields below; acquired before mu
 	hosts        *client.Map // nil until its first snapshot is complete

@@ -57,8 +57,9 @@ type Host struct {
 	// Names is missing in version 0.5. It is sorted, and never modified. It is not signed, because it only keeps queries from being forwarded.
 	Names NetworkNames `json:"names,omitempty"`
 
-	// These are not announced, and State stores only Policy.
+	// These are not announced, and State stores only BlockHistory and Policy.
 
+	BlockHistory    BlockHistory   `json:"-"`
 	Policy          Policy         `json:"-"`
 	Containers      []Container    `json:"-"` // for Bridge.Attachments and Bridge.AddRoutes
 	InternalSubnets []netip.Prefix `json:"-"` // likewise; see Runtime.InternalSubnets

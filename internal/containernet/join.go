@@ -74,9 +74,7 @@ func join(ctx context.Context, o Options) (State, error) {
 			return s, err
 		}
 		s.Host.restrict(blocks.definitions)
-		if blocks.inUse(s.Host.Network, s.Host.Subnet) {
-			o.Logger.Warn("this host's block of the named networks overlaps addresses that are in use", "err", checkBlocks(blocks.named, []Host{s.Host}, blocks.uses))
-		}
+		s.Host.BlockHistory.UsedBy = blocks.usersOf(s.Host)
 	}
 	tunnel, _ = o.acceptable(tunnel, s.Host) // confirm reports the refusal
 	if err := useTunnel(o, tunnel, &s.Host); err != nil {
@@ -134,47 +132,6 @@ func localMember(ctx context.Context, c client.Cluster) (client.Member, error) {
 // returns the network's tunnel.
 func Allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, h *Host) (Tunnel, error) {
 	return allocate(ctx, c, checkRange, &blockSurvey{done: true}, h)
-}
-
-// A blockSurvey finds the subnets that a new host should avoid, because their blocks of the second range are in use.
-type blockSurvey struct {
-	Options
-	name string // of the new host
-
-	done        bool // the fields below are set
-	definitions []Definition
-	named       netip.Prefix
-	uses        []Use
-}
-
-// run asks the hosts, unless an earlier attempt to allocate has done so.
-func (b *blockSurvey) run(ctx context.Context, hosts []Host) (err error) {
-	if b.done || len(hosts) == 0 {
-		return nil
-	}
-	if _, b.definitions, err = readNamed(ctx, b.Cluster); err != nil && !errors.Is(err, client.ErrDenied) {
-		return err
-	}
-	if b.named = rangeInUse(hosts, b.definitions); !b.named.IsValid() {
-		return nil
-	}
-	own, err := b.Kernel.Uses()
-	if err != nil {
-		return err
-	}
-	others := slices.DeleteFunc(slices.Clone(hosts), func(h Host) bool { return h.Name == b.name })
-	q := question{Ranges: []netip.Prefix{b.named}}
-	f, err := survey(ctx, b.Cluster, others, q)
-	if len(f.silent) > 0 {
-		b.Logger.Info("choosing a subnet without the routes and connections of some hosts", "hosts", joinSome(f.silent, ", "))
-	}
-	b.uses, b.done = append(f.uses(), summarize(own, q.Ranges)...), err == nil
-	return err
-}
-
-// inUse reports whether the block that belongs to a subnet of n is in use.
-func (b *blockSurvey) inUse(n Network, subnet netip.Prefix) bool {
-	return b.named.Addr().Is4() && checkBlocks(b.named, []Host{{Network: n, Subnet: subnet}}, b.uses) != nil
 }
 
 func allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefix) error, blocks *blockSurvey, h *Host) (t Tunnel, err error) {

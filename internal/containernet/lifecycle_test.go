@@ -105,6 +105,7 @@ func TestNamedNetworksTakeNoAddressInUse(t *testing.T) {
 		}
 		b.use("10.64.16.9/32")
 		late.use("10.64.24.0/24")
+		a.use("10.0.0.0/8") // no block can avoid it
 		late.join()
 		awaitNetworks(t, hosts, "shop")
 		if got := late.record().Block().String(); got != "10.64.32.0/21" {
@@ -276,6 +277,37 @@ func TestFormerContainersAreNoUses(t *testing.T) {
 			must(t, errors.Join(err, a.removeNetwork("shop")))
 			a.kernel.with(func() { a.kernel.uses = []Use{{Prefix: netip.MustParsePrefix("10.48.0.2/32"), Closed: true}} })
 			nodetest.Settle(5 * time.Second)
+			a.kill()
+			a.runDaemon()
 		}
+		nodetest.Settle(closedLifetime)
+		a.expectRefusal(Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}, CreateOptions{}, "overlaps")
+	})
+}
+
+func TestNewHostWaitsForAFreeBlock(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+		a, late := hosts[0], hosts[1]
+		joinAll(t, a)
+		must(t, a.create("shop"))
+		awaitNetworks(t, hosts[:1], "shop")
+		expectProblem := func(want string) {
+			t.Helper()
+			nodetest.Settle(2 * runtimeInterval)
+			if n, err := a.createAndWait(Definition{Name: "shop"}, CreateOptions{}); len(late.segments()) > 0 || !strings.Contains(fmt.Sprint(failures(n)), want) {
+				t.Fatalf("got %+v (%v), want no block, and the problem %q", n, err, want)
+			}
+		}
+		a.use("10.48.0.0/13")
+		late.join()
+		expectProblem("of the host " + a.Name())
+		a.kill()
+		late.kill()
+		late.runDaemon()
+		expectProblem("may still be in use on " + a.Name())
+		a.use("10.50.0.0/16")
+		a.runDaemon()
+		awaitNetworks(t, hosts, "shop")
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -130,6 +131,7 @@ func (h *Host) restrict(definitions []Definition) {
 }
 
 func (h *Host) unbind(name string) {
+	h.BlockHistory = BlockHistory{Former: h.Block(), Removed: time.Now()}
 	h.Named.unbind(name)
 	h.Policy.Internal = slices.DeleteFunc(slices.Clone(h.Policy.Internal), func(n string) bool { return n == name })
 }

@@ -127,8 +127,12 @@ func (h Host) checkOwnUses(r netip.Prefix, hosts []Host, uses []Use) error {
 			return fmt.Errorf("%w, or pass --allow-route %v to 'meshkv net run' on this host", rangeConflict(r, u), u.Prefix)
 		}
 	}
-	// No block can avoid a route around the whole range, such as a VPN's 10.0.0.0/8. "net status" names it.
-	return checkBlocks(r, hosts, slices.DeleteFunc(slices.Clone(uses), func(u Use) bool { return u.Prefix.Bits() < r.Bits() }))
+	return checkBlocks(r, hosts, avoidable(r, uses))
+}
+
+// avoidable omits the routes around the whole range r, such as a VPN's 10.0.0.0/8, which no block can avoid. "net status" names them.
+func avoidable(r netip.Prefix, uses []Use) []Use {
+	return slices.DeleteFunc(slices.Clone(uses), func(u Use) bool { return u.Prefix.Bits() < r.Bits() })
 }
 
 func rangeConflict(r netip.Prefix, u Use) error {

@@ -38,6 +38,8 @@ type State struct {
 	Runtime RuntimeSpec `json:"runtime"`
 	Evicted string      `json:"evicted,omitempty"` // how the host lost its subnet, if it did
 	Policy  Policy      `json:"policy,omitzero"`   // the stored copy of Host.Policy
+
+	BlockHistory BlockHistory `json:"block_history,omitzero"` // the stored copy of Host.BlockHistory
 }
 
 // A Policy says which packets of a host's containers may leave outside the tunnel. Its slices are never modified.
@@ -65,7 +67,7 @@ func LoadState(dir string) (State, error) {
 	case err != nil || !s.Host.valid():
 		return State{}, fmt.Errorf("%s is damaged; delete it, and 'meshkv net run' recovers the subnet from the servers", path)
 	}
-	s.Host.Policy = s.Policy
+	s.Host.Policy, s.Host.BlockHistory = s.Policy, s.BlockHistory
 	return s, nil
 }
 
@@ -82,7 +84,8 @@ func StoredHost(dir string) (Host, error) {
 
 // save replaces the state in dir atomically.
 func (s State) save(dir string) error {
-	s.Host.Problems, s.Host.Reach, s.Policy = nil, Reach{}, s.Host.Policy
+	s.Host.Problems, s.Host.Reach = nil, Reach{}
+	s.Policy, s.BlockHistory = s.Host.Policy, s.Host.BlockHistory
 	switch {
 	case len(s.Policy.Internal) > 0:
 		s.Format = stateFormat

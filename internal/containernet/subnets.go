@@ -134,7 +134,7 @@ func readPool(ctx context.Context, c client.Cluster) (*pool, error) {
 // the lowest free subnets. A restored pool is therefore searched downward from its upper half.
 // The start depends on the name, so that a second restore does not repeat the order.
 //
-// A subnet to avoid is chosen only if there is no other.
+// A subnet to avoid is chosen only if there is no other; the host can then still use the shared network.
 func (p *pool) choose(name string, hosts []Host, restored bool, avoid func(Network, netip.Prefix) bool) (netip.Prefix, error) {
 	taken := map[uint64]bool{}
 	var own []uint64

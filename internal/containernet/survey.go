@@ -31,7 +31,10 @@ const (
 type question struct {
 	Network string         `json:"network,omitempty"` // the name that is about to be taken or freed
 	Ranges  []netip.Prefix `json:"ranges,omitempty"`  // in which addresses are about to be taken
+	Hosts   []string       `json:"hosts,omitempty"`   // that should answer; default: all
 }
+
+func (q question) asks(host string) bool { return len(q.Hosts) == 0 || slices.Contains(q.Hosts, host) }
 
 type answer struct {
 	Host         string    `json:"host"`
@@ -151,7 +154,7 @@ func (d *daemon) answerSurveys(ctx context.Context) {
 		for _, e := range slices.Collect(questions.Range(questionPrefix)) {
 			var q question
 			var err error
-			if !before[e.Key] && json.Unmarshal(e.Value, &q) == nil {
+			if !before[e.Key] && json.Unmarshal(e.Value, &q) == nil && q.asks(d.self().Name) {
 				a := d.answer(ctx, q)
 				err = putJSON(ctx, d.ks, answerPrefix+strings.TrimPrefix(e.Key, questionPrefix)+"/"+a.Host, a, &client.PutOptions{TTL: surveyTTL})
 			}
