@@ -79,6 +79,7 @@ func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
 	}
 	d.report(ctx, runtimeTask, nil)
 	if !exists {
+		d.reconnectStranded(ctx, d.self().SharedSegment(), d.takeInventory(ctx))
 		err = d.requestShared(ctx)
 		exists = err == nil
 	}
@@ -87,7 +88,14 @@ func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
 	}
 	self, errs := d.self(), []error{err}
 	inventory := d.takeInventory(ctx)
-	for _, s := range self.NamedSegments() {
+	if err == nil {
+		d.reconnectStranded(ctx, self.SharedSegment(), inventory)
+	}
+	segments := self.NamedSegments()
+	slices.SortStableFunc(segments, func(a, b Segment) int { // after a prune, stopped containers are waiting for theirs
+		return cmp.Compare(len(inventory.stoppedOn(b.Name)), len(inventory.stoppedOn(a.Name)))
+	})
+	for _, s := range segments {
 		err := d.syncNamed(ctx, self, s, inventory)
 		failing, other := networkTask(s.Name), swarmTask(s.Name)
 		if slices.Contains(inventory.SwarmNetworks, s.Name) { // Swarm's workers act on this report
@@ -97,7 +105,6 @@ func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
 		d.report(ctx, other, nil)
 		errs = append(errs, err)
 	}
-	d.reconnectStranded(ctx, inventory)
 	return errors.Join(errs...)
 }
 
@@ -134,6 +141,9 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 	def, defined := findDefinition(definitions, s.Name)
 	// The two sides of a partition may have chosen different ranges. The next binding takes that of the definition.
 	if known && (!defined || s.Internal && !def.Internal || def.Range != self.Named.Range) {
+		if err := inventory.checkFixedAddrs(s); err != nil && defined && def.Range != self.Named.Range {
+			return err
+		}
 		removed, err := d.removeIfUnused(ctx, self, s)
 		if removed {
 			return d.changeState(func(h *Host) error { h.unbind(s.Name); return nil })
@@ -146,14 +156,17 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 	if err = cmp.Or(inventory.checkSwarm(s.Name, ""), err); err == nil {
 		err = d.yieldToSwarm(ctx, self, s, exists, inventory)
 	}
-	if !exists && err == nil {
+	if exists && err == nil {
+		d.reconnectStranded(ctx, s, inventory)
+	} else if err == nil {
 		isolated := d.isolated.Load()
 		if isolated == nil || !slices.ContainsFunc(*isolated, func(i Segment) bool { return i.Name == s.Name && i.Subnet == s.Subnet }) {
 			// maintainIsolation wakes this task, or reports why it cannot.
 			return d.changeState(func(h *Host) error { h.Named.setReady(s.Name, false); return nil })
 		}
+		d.reconnectStranded(ctx, s, d.takeInventory(ctx)) // a prune may have continued since the last inventory
 		if err = d.Runtime.Create(ctx, self, s); err == nil {
-			wait.Notify(d.networks) // it may have stranded containers
+			wait.Notify(d.networks) // the next inventory remembers its ID
 			d.Logger.Info("created a network", "network", s.Name, "subnet", s.Subnet)
 		}
 	}

@@ -100,8 +100,11 @@ type daemon struct {
 	named      atomic.Pointer[client.Map] // the definitions; nil until the agent answers
 	isolated   atomic.Pointer[[]Segment]  // the named networks whose rules the kernel has
 	askers     *Askers
-	quarantine *quarantine               // that of askers
-	stranded   map[StoppedContainer]bool // whose failure is logged; owned by syncNetworks
+	quarantine *quarantine // that of askers
+
+	// syncNetworks owns these.
+	ownNetworks     []OwnNetwork      // present and removed
+	reconnectErrors map[string]string // the last that was logged, by network
 
 	rosterMu     sync.Mutex  // protects the fields below; acquired before mu
 	hosts        *client.Map // nil until its first snapshot is complete
@@ -139,13 +142,14 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	defer unlock()
-	d := &daemon{Options: o, problems: map[string]string{}, create: make(chan chan error)}
+	d := &daemon{Options: o, problems: map[string]string{}, reconnectErrors: map[string]string{}, create: make(chan chan error)}
 	for _, wake := range []*chan struct{}{
 		&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving, &d.binding, &d.isolation, &d.networks, &d.containerRoutes,
 		&d.kernelEvents, &d.repairRules, &d.repairTunnel,
 	} {
 		*wake = make(chan struct{}, 1)
 	}
+	d.loadOwnNetworks()
 	d.askers = newAskers(d.self)
 	d.askers.route, d.quarantine = d.routeContainers, &d.askers.quarantine
 	if d.state, err = join(ctx, o); err == nil {

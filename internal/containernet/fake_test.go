@@ -2,6 +2,7 @@ package containernet
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -193,6 +194,7 @@ func (r *fakeRuntime) Create(_ context.Context, _ Host, s Segment) error {
 			r.exists = true
 		} else {
 			r.networks[s.Name] = s.Subnet
+			r.inventory.Own = append(slices.Clip(r.inventory.Own), OwnNetwork{rand.Text(), s.Name, s.Subnet})
 		}
 	})
 	return nil
@@ -202,6 +204,7 @@ func (r *fakeRuntime) Remove(_ context.Context, name string) error {
 	r.with(func() {
 		r.exists = r.exists && name != NetworkName
 		delete(r.networks, name)
+		r.inventory.Own = slices.DeleteFunc(slices.Clone(r.inventory.Own), func(n OwnNetwork) bool { return n.Name == name })
 	})
 	return nil
 }
@@ -232,8 +235,13 @@ func (r *fakeRuntime) SwarmRole(context.Context) (role SwarmRole, err error) {
 	return role, nil
 }
 
-func (r *fakeRuntime) Reconnect(context.Context, StoppedContainer) error {
-	return errors.ErrUnsupported
+func (r *fakeRuntime) Reconnect(_ context.Context, c StoppedContainer) error {
+	r.with(func() {
+		c.NetworkID = ""
+		r.inventory.Stopped = slices.Clone(r.inventory.Stopped)
+		r.inventory.Stopped[slices.IndexFunc(r.inventory.Stopped, func(s StoppedContainer) bool { return s.Name == c.Name })] = c
+	})
+	return nil
 }
 
 func (r *fakeRuntime) Watch(ctx context.Context, changed func()) error {

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 )
 
 // An Inventory is what a runtime has besides the running containers of meshkv's networks.
 type Inventory struct {
+	Own     []OwnNetwork
 	Subnets []Use // of its other networks
 	// SwarmNetworks are the names of Docker Swarm's networks. A worker knows only those of its running containers.
 	SwarmNetworks []string
@@ -17,6 +19,7 @@ type Inventory struct {
 	err error // why the daemon could not take it
 }
 
+// takeInventory also remembers the IDs of the networks. Only syncNetworks may call it.
 func (d *daemon) takeInventory(ctx context.Context) Inventory {
 	if d.Runtime.Spec().Kind != Docker { // only Docker has Swarm, and strands containers
 		return Inventory{}
@@ -24,7 +27,9 @@ func (d *daemon) takeInventory(ctx context.Context) Inventory {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	v, err := d.Runtime.Inventory(ctx)
-	v.err = err
+	if v.err = err; err == nil {
+		d.rememberNetworks(v)
+	}
 	return v
 }
 
@@ -33,8 +38,9 @@ type StoppedContainer struct {
 	ID, Name, Network string
 	// OnSwarm means that the network belonged to Swarm when the container last ran.
 	OnSwarm bool
-	// Stranded means that the container cannot start, because meshkv has created the network again since, with another ID.
-	Stranded bool
+	// NetworkID is the network that the container needs in order to start. It is empty if the engine looks up the name.
+	NetworkID string
+	FixedAddr netip.Addr // from --ip, if any
 }
 
 // A SwarmRole is the role of an engine in Docker Swarm. It is empty outside a Swarm.
@@ -109,22 +115,12 @@ func (d *daemon) yieldToSwarm(ctx context.Context, self Host, s Segment, exists 
 	return fmt.Errorf("%w, as %s reports; run 'meshkv net rm %s', and use another name", errSwarmName, witness, s.Name)
 }
 
-// reconnectStranded lets stopped containers start again after "docker network prune".
-func (d *daemon) reconnectStranded(ctx context.Context, inventory Inventory) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	failed := map[StoppedContainer]bool{}
-	for _, c := range inventory.Stopped {
-		if !c.Stranded {
-			continue
-		}
-		err := d.Runtime.Reconnect(ctx, c)
-		failed[c] = err != nil
-		if err == nil {
-			d.Logger.Info("reconnected a stopped container", "name", c.Name, "network", c.Network)
-		} else if !d.stranded[c] {
-			d.Logger.Warn("cannot reconnect a stopped container; recreate it", "name", c.Name, "network", c.Network, "err", err)
+// checkFixedAddrs returns an error if a stopped container may have a fixed address in s.
+func (v Inventory) checkFixedAddrs(s Segment) error {
+	for _, c := range v.Stopped {
+		if c.Network == s.Name && s.Subnet.Contains(c.FixedAddr) {
+			return fmt.Errorf("it stays in %v on this host, because the stopped container %s has the fixed address %v", s.Subnet, c.Name, c.FixedAddr)
 		}
 	}
-	d.stranded = failed
+	return v.err
 }

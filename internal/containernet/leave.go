@@ -81,7 +81,7 @@ func Leave(ctx context.Context, o Options) (nodeName string, err error) {
 		}
 	}
 	// If the process dies between these steps, the daemon only reclaims the subnet.
-	for _, name := range []string{rosterFile, publishedFile, ownNamesFile, keyFile, leavingFile, stateFile} {
+	for _, name := range []string{rosterFile, publishedFile, ownNamesFile, ownNetworksFile, keyFile, leavingFile, stateFile} {
 		if err := os.RemoveAll(filepath.Join(o.Dir, name)); err != nil {
 			return "", err
 		}

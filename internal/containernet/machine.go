@@ -82,7 +82,7 @@ type Runtime interface {
 	Containers(ctx context.Context, h Host) ([]Container, error)
 	Inventory(ctx context.Context) (Inventory, error)
 	SwarmRole(ctx context.Context) (SwarmRole, error)
-	// Reconnect connects a stranded container to the network that now has the name of its own.
+	// Reconnect connects a stopped container to the name c.Network, with c.FixedAddr. The network need not exist yet.
 	Reconnect(ctx context.Context, c StoppedContainer) error
 	// Names lists the names of all containers on the given networks, whether they run or not.
 	Names(ctx context.Context, networks []string) (NetworkNames, error)

@@ -19,6 +19,9 @@ func TestStoppedContainers(t *testing.T) {
 	old.initNetwork()
 	for _, h := range s.hosts {
 		h.startEngine()
+		h.run("docker", "network", "create", "shop")
+		h.runScript("foreign", idle, "--network", "shop")
+		h.run("sh", "-ec", "docker stop foreign; docker network rm shop")
 		h.startDaemon()
 	}
 	awaitHealthy(t, s.hosts...)
@@ -26,12 +29,26 @@ func TestStoppedContainers(t *testing.T) {
 	for _, h := range s.hosts {
 		addr := h.segment("shop").Gateway().Next().Next().String()
 		h.runScript("db", idle, "--network", "shop", "--network-alias", "primary", "--ip", addr)
-		h.run("sh", "-ec", "docker network connect meshkv db; docker stop db; docker network prune -f")
-		await(t, func() error { _, err := h.try("docker", "start", "db"); return err })
+		h.run("sh", "-ec", "docker network connect meshkv db; docker stop db")
+		if pruned := h.run("docker", "network", "prune", "-f", "--filter", "label!=io.meshkv.network"); pruned != "" {
+			t.Errorf("the guide's filter has not protected the networks: %s", pruned)
+		}
+		h.run("docker", "network", "prune", "-f")
+		await(t, func() error { _, err := h.try("docker", "network", "inspect", "shop", "meshkv"); return err })
+		h.run("docker", "start", "db")
 		h.awaitLookup("db", "primary.shop.meshkv", addr)
 		h.run("docker", "stop", "db")
+		must(t, h.fails(1, "not found", "docker", "start", "foreign"))
 	}
 	old.awaitOutput("stopped containers on h2 use the network: db", "sh", "-c", "meshkv net rm shop 2>&1")
+
+	await(t, func() error { return old.fails(3, "no network", "meshkv", "net", "ls", "shop") })
+	old.run("meshkv", "net", "create", "shop", "--range", "10.208.0.0/13")
+	createNetwork("shop", s.hosts...)
+	for _, h := range s.hosts {
+		h.run("docker", "start", "db")
+		h.awaitLookup("db", "primary.shop.meshkv", h.segment("shop").Gateway().Next().Next().String())
+	}
 }
 
 // An access token for the definitions alone may not ask the hosts.

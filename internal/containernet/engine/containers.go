@@ -33,9 +33,10 @@ type networkSettings struct {
 	Ports map[string][]struct{}
 
 	Networks map[string]struct {
-		NetworkID string
-		IPAddress string
-		Aliases   []string // not in the list of containers
+		NetworkID  string
+		IPAddress  string
+		IPAMConfig struct{ IPv4Address string }
+		Aliases    []string // not in the list of containers
 	}
 }
 

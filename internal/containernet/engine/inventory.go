@@ -19,30 +19,30 @@ func (e *engine) Inventory(ctx context.Context) (v containernet.Inventory, err e
 	if err := e.call(ctx, "GET", "/networks", nil, &networks); err != nil {
 		return v, err
 	}
-	own := map[string]string{} // IDs by name
 	for _, n := range networks {
-		if n.Labels[ownerLabel] != "" {
-			own[n.Name] = n.ID
-			continue
-		} else if n.Scope == "swarm" {
+		if n.Scope == "swarm" {
 			v.SwarmNetworks = append(v.SwarmNetworks, n.Name)
 		}
 		for _, config := range n.IPAM.Config {
-			if subnet, err := netip.ParsePrefix(config.Subnet); err == nil {
+			switch subnet, _ := netip.ParsePrefix(config.Subnet); {
+			case !subnet.Addr().Is4():
+			case n.Labels[ownerLabel] != "":
+				v.Own = append(v.Own, containernet.OwnNetwork{ID: n.ID, Name: n.Name, Subnet: subnet})
+			default:
 				v.Subnets = append(v.Subnets, containernet.Use{Prefix: subnet, What: fmt.Sprintf("the %s network %.64s (%v)", e.spec.Kind, n.Name, subnet)})
 			}
 		}
 	}
 	listed, err := e.list(ctx)
 	for _, l := range listed {
-		if !slices.Contains(stoppedStates, l.State) {
+		if !slices.Contains(stoppedStates, l.State) || l.State == "dead" || l.State == "removing" { // those never start again
 			continue
 		}
 		for name, endpoint := range l.NetworkSettings.Networks {
 			c := containernet.StoppedContainer{ID: l.ID, Name: l.name(), Network: name}
-			if id := endpoint.NetworkID; e.spec.Kind == containernet.Docker && id != "" { // otherwise the engine finds the network by its name
-				c.OnSwarm = len(id) == swarmIDLength && id != name
-				c.Stranded = !c.OnSwarm && own[name] != "" && id != own[name] && id != name && (l.State == "exited" || l.State == "created")
+			c.FixedAddr, _ = netip.ParseAddr(endpoint.IPAMConfig.IPv4Address) // most containers have none
+			if id := endpoint.NetworkID; e.spec.Kind == containernet.Docker && id != name {
+				c.NetworkID, c.OnSwarm = id, len(id) == swarmIDLength
 			}
 			v.Stopped = append(v.Stopped, c)
 		}
@@ -75,15 +75,20 @@ func (e *engine) Reconnect(ctx context.Context, c containernet.StoppedContainer)
 	var details struct {
 		NetworkSettings struct {
 			Networks map[string]struct {
-				Aliases, Links, IPAMConfig, DriverOpts, MacAddress, GwPriority json.RawMessage `json:",omitempty"`
+				Aliases, Links, DriverOpts, MacAddress, GwPriority json.RawMessage `json:",omitempty"`
+
+				IPAMConfig map[string]any `json:",omitempty"`
 			}
 		}
 	}
 	err := e.call(ctx, "GET", "/containers/"+c.ID+"/json", nil, &details)
 	if settings, connected := details.NetworkSettings.Networks[c.Network]; connected && err == nil {
+		if c.FixedAddr.IsValid() && settings.IPAMConfig != nil {
+			settings.IPAMConfig["IPv4Address"] = c.FixedAddr
+		}
 		err = e.call(ctx, "POST", "/networks/"+c.Network+"/connect", map[string]any{"Container": c.ID, "EndpointConfig": settings}, nil)
 	}
-	if errors.Is(err, errNotFound) { // the container or the network has just been removed
+	if errors.Is(err, errNotFound) { // the container has just been removed
 		return nil
 	}
 	return err
