@@ -91,6 +91,14 @@ func (h *host) runScript(name, script string, flags ...string) {
 
 const idle = "exec sleep 3600"
 
+// awaitSwarm waits until the host can attach containers to Swarm's networks. "docker swarm join" returns
+// before the node is ready, and while the engine is still setting up the ingress network.
+func (h *host) awaitSwarm(manager *host) {
+	h.t.Helper()
+	manager.awaitOutput("ready", "docker", "node", "inspect", "-f", "{{.Status.State}}", h.run("docker", "info", "-f", "{{.Swarm.NodeID}}"))
+	h.awaitOutput("gateway_ingress-sbox", "docker", "network", "inspect", "docker_gwbridge")
+}
+
 // Each of the first ranges has another kind of user, on the host that does not run the command.
 func TestCreateBesideVPNSwarmAndClients(t *testing.T) {
 	manager, worker := newPair(t, containernet.Docker, containernet.Docker)
@@ -98,12 +106,10 @@ func TestCreateBesideVPNSwarmAndClients(t *testing.T) {
 	manager.run("sh", "-ec", "docker swarm init --advertise-addr $0; docker network create -d overlay --attachable --subnet 10.176.0.0/24 shop", manager.addr.String())
 	worker.run("docker", "swarm", "join", "--token", manager.run("docker", "swarm", "join-token", "-q", "worker"), manager.addr.String()+":2377")
 	must(t, worker.fails(4, "h1: the name belongs to a network of Docker Swarm", "meshkv", "net", "create", "shop"))
-	start := func(h *host, name string) { // Swarm's attachment can time out on a busy machine
-		await(t, func() error { _, err := h.try("docker", "start", name); return err })
-	}
 	for h, name := range map[*host]string{manager: "db", worker: "web"} {
 		h.run("docker", "create", "--name", name, "--network", "shop", "--stop-signal", "KILL", "localhost/box", "/bin/sleep", "3600")
-		start(h, name)
+		h.awaitSwarm(manager)
+		h.run("docker", "start", name)
 	}
 	worker.awaitPing("web", "db", pingReplied)
 	web, db := worker.adopt("web", "shop"), manager.adopt("db", "shop")
@@ -136,7 +142,7 @@ func TestCreateBesideVPNSwarmAndClients(t *testing.T) {
 	worker.run("docker", "stop", "web")
 	await(t, func() error { return worker.fails(1, "shop", "docker", "network", "inspect", "shop") })
 	must(t, worker.fails(4, "the stopped container web", "meshkv", "net", "create", "shop"))
-	start(worker, "web")
+	worker.run("docker", "start", "web")
 	worker.awaitPing("web", "db", pingReplied)
 }
 
