@@ -28,6 +28,11 @@ type Prober interface {
 	Route(to netip.Addr) (Route, error)
 	// ForeignRoutes lists the routes of other programs in all tables, except for default routes.
 	ForeignRoutes() ([]Use, error)
+	// Uses is as in Kernel.
+	Uses() ([]Use, error)
+	// DroppedSources counts the packets from outside that were dropped because their source is in the
+	// blocks of the named networks. The counts restart whenever the networks change.
+	DroppedSources(ctx context.Context) (map[netip.Prefix]uint64, error)
 	// ForwardingBlocked describes a setting that keeps h, the local host, from forwarding
 	// its containers' packets. The cause is empty if there is none.
 	ForwardingBlocked(ctx context.Context, h Host) (cause, fix string, err error)
@@ -241,6 +246,9 @@ func (r *Report) probe(ctx context.Context, o ExamineOptions, own HostStatus) er
 	}
 	routes, err := o.Prober.ForeignRoutes()
 	r.checkRoutes(self, routes, local.incomplete || local.sources[NetworkName].Addr.IsValid())
+	if self.Block().IsValid() {
+		r.noteCutOff(ctx, o.Prober, self, routes)
+	}
 	return err
 }
 

@@ -45,6 +45,10 @@ func (p *fakePath) Peers() ([]wireguard.Peer, error) { return []wireguard.Peer{p
 func (p *fakePath) ForeignRoutes() ([]Use, error)    { return nil, nil }
 func (p *fakePath) LastError() string                { return "" }
 
+func (p *fakePath) Uses() ([]Use, error) { return nil, nil }
+
+func (p *fakePath) DroppedSources(context.Context) (map[netip.Prefix]uint64, error) { return nil, nil }
+
 func (p *fakePath) Attachments(Host) ([]Attachment, bool, error) { return nil, true, nil }
 
 func (p *fakePath) ForwardingBlocked(context.Context, Host) (cause, fix string, err error) {

@@ -51,6 +51,26 @@ func TestStoppedContainers(t *testing.T) {
 	}
 }
 
+func TestStatusShowsMachinesInABlock(t *testing.T) {
+	h, other := newPair(t, containernet.CNI, containernet.CNI)
+	createNetwork("shop", h, other)
+	awaitHealthy(t, h, other)
+	keepOpen(t, h.endpointOn("shop").ns, h.ns, h.addr)()
+	if out := h.run("sh", "-c", "meshkv net status 2>&1"); strings.Contains(out, "outside machines") {
+		t.Errorf("a container counts as an outside machine:\n%s", out)
+	}
+	client := h.site.addOutside("10.48.8.7")
+	h.in(h.site.outside).run("ip", "route", "add", h.addr.String(), "dev", "eth0", "src", client.String())
+	if arrives(t, h.site.outside, h.ns, h.addr) {
+		t.Error("the host accepts a packet from outside with a container's address")
+	}
+	h.run("sh", "-c", "echo nameserver 10.48.1.53 >>/etc/resolv.conf")
+	out := h.run("sh", "-c", "meshkv net status 2>&1")
+	if !strings.Contains(out, "dropped packets from 10.48.0.0/20") || !strings.Contains(out, "the name server 10.48.1.53") {
+		t.Errorf("want the client's packets and the name server in:\n%s", out)
+	}
+}
+
 // An access token for the definitions alone may not ask the hosts.
 func TestCreateWithNarrowToken(t *testing.T) {
 	h, _ := newPair(t, containernet.CNI, containernet.CNI)

@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -75,6 +76,24 @@ func (linux) Uses() ([]containernet.Use, error) {
 	})
 	peers, peersErr := remoteUses()
 	return append(routes, peers...), errors.Join(err, peersErr)
+}
+
+// DroppedSources implements containernet.Prober. It reads the counters of the last rules of rawTable.
+func (linux) DroppedSources(ctx context.Context) (map[netip.Prefix]uint64, error) {
+	listing, err := run(ctx, "", "iptables", "-w", "-t", "raw", "-S", "-v")
+	dropped := map[netip.Prefix]uint64{}
+	for _, rule := range rulesOf(listing, chain{parent: "PREROUTING"}.name()) {
+		var source string
+		var packets uint64
+		rule = strings.Replace(rule, " -j DROP", "", 1) // the counters precede or follow it, depending on the version
+		if _, err := fmt.Sscanf(rule, "-s %s ! -i lo -c %d", &source, &packets); err != nil || packets == 0 {
+			continue
+		}
+		if block, err := netip.ParsePrefix(source); err == nil {
+			dropped[block] = packets
+		}
+	}
+	return dropped, err
 }
 
 func (linux) CheckRange(r netip.Prefix) error {
