@@ -45,7 +45,7 @@ func TestReconnectPrecedesTheNewNetwork(t *testing.T) {
 	})
 }
 
-func TestFixedAddressFollowsANewRange(t *testing.T) {
+func TestFixedAddressFollowsTheRange(t *testing.T) {
 	withStoppedContainers(t, func(t *testing.T, h *testHost, db func() StoppedContainer) {
 		for _, start := range []string{"10.64.0.", "10.48.0."} {
 			_, err := RemoveNetwork(t.Context(), h.Node, h.options.Catalog, "shop")

@@ -124,19 +124,19 @@ func remoteUses() (uses []containernet.Use, err error) {
 		add("the name server ", server.Addr(), false, false)
 	}
 	own, err := foreignRoutes(func(r netlink.Route) bool { return r.Type == unix.RTN_LOCAL })
-	v := peerVisitor{own, func(peer net.IP, firm, closed bool) { add("a connection with ", addrOf(peer), firm, closed) }}
+	v := peerScanner{own, func(peer net.IP, firm, closed bool) { add("a connection with ", addrOf(peer), firm, closed) }}
 	err = errors.Join(err, v.sockets(), v.flows())
 	return uses, err
 }
 
-// A peerVisitor finds the peers of connections. It skips the connections within the container network,
+// A peerScanner finds the peers of connections. It skips the connections within the container network,
 // which linger after a network is removed.
-type peerVisitor struct {
+type peerScanner struct {
 	own   []containernet.Use // the host's addresses outside that network
 	visit func(peer net.IP, firm, closed bool)
 }
 
-func (v peerVisitor) isOwn(ip net.IP) bool {
+func (v peerScanner) isOwn(ip net.IP) bool {
 	return slices.ContainsFunc(v.own, func(u containernet.Use) bool { return u.Prefix.Contains(addrOf(ip)) })
 }
 
@@ -155,7 +155,7 @@ func unavailable(err error) bool {
 }
 
 // sockets visits the host's own connections, however long they have been idle.
-func (v peerVisitor) sockets() error {
+func (v peerScanner) sockets() error {
 	for _, list := range []func(uint8) ([]*netlink.Socket, error){netlink.SocketDiagTCP, netlink.SocketDiagUDP} {
 		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} { // an IPv6 socket can have an IPv4 peer
 			sockets, err := dump(func() ([]*netlink.Socket, error) { return list(family) })
@@ -177,7 +177,7 @@ const flowEstablished, flowTimeWait = 3, 7
 
 // flows visits the tracked connections, which include those of published ports, of masqueraded
 // containers, and of a VPN's socket.
-func (v peerVisitor) flows() error {
+func (v peerScanner) flows() error {
 	flows, err := dump(func() ([]*netlink.ConntrackFlow, error) {
 		return netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_INET)
 	})
