@@ -27,7 +27,8 @@ func (d *daemon) takeInventory(ctx context.Context) Inventory {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	v, err := d.Runtime.Inventory(ctx)
-	if v.err = err; err == nil {
+	v.err = err
+	if err == nil {
 		d.rememberNetworks(v)
 	}
 	return v

@@ -79,9 +79,9 @@ func (d *daemon) reconnectStranded(ctx context.Context, s Segment, v Inventory) 
 		}
 	}
 	if err == nil {
-		delete(d.reconnectErrors, s.Name)
-	} else if d.reconnectErrors[s.Name] != err.Error() {
-		d.reconnectErrors[s.Name] = err.Error()
+		delete(d.reconnectFailed, s.Name)
+	} else if !d.reconnectFailed[s.Name] {
+		d.reconnectFailed[s.Name] = true
 		d.Logger.Warn("cannot reconnect stopped containers; recreate them", "network", s.Name, "err", err)
 	}
 }
