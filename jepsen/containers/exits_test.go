@@ -49,7 +49,31 @@ func TestOnlyRepliesAvoidTheDefaultRoute(t *testing.T) {
 		}
 	}
 	h.startDaemon()
-	await(t, func() error { return inside.fails(1, "", "sh", "-c", "ip rule | grep '^3276[45]'") })
+	await(t, func() error { return inside.fails(1, "", "sh", "-c", "ip rule | grep '^3276[345]'") })
+}
+
+// podman adds a default route for each network. Linux chooses among equal ones by the state of their gateways' ARP entries.
+func TestEqualDefaultRoutes(t *testing.T) {
+	h, back, front := newTwoLegged(t)
+	inside := h.in(back.ns)
+	first, second := h.segment("back").Gateway().String(), h.segment("front").Gateway().String()
+	inside.run("sh", "-ec", "ip route del default; for via in $0 $1; do ip route append default via $via metric 100; done", first, second)
+	front.publish("80")
+	back.publish("81")
+	h.startDaemon()
+	inside.awaitOutput("32765", "ip", "rule")
+	route := func(firstState, secondState string) string {
+		const script = "ip neigh replace $0 dev eth0 lladdr 2:0:0:0:0:1 nud $1; ip neigh replace $2 dev eth1 lladdr 2:0:0:0:0:2 nud $3; ip route get $4"
+		return inside.run("sh", "-ec", script, first, firstState, second, secondState, gateway.String())
+	}
+	if a, b := route("reachable", "stale"), route("stale", "reachable"); a != b {
+		t.Errorf("the route has changed from %q to %q", a, b)
+	}
+	for source, via := range map[netip.Addr]string{back.addr: first, front.addr: second} {
+		if route := inside.run("ip", "route", "get", containernet.DNSAddr.String(), "from", source.String()); !strings.Contains(route, "via "+via+" ") {
+			t.Errorf("a DNS query leaves through another network than that of its source: %s", route)
+		}
+	}
 }
 
 // serveOutside answers each request to port 80 of the gateway with the status 404.
@@ -144,7 +168,7 @@ func testInternalNetwork(t *testing.T, a, b *host) {
 		h.awaitLookup(db, "outside.test", "NXDOMAIN")
 	}
 
-	// Docker sets the default route again only for the network that sorts first.
+	// The container leaves the network that has received the default route, and then the internal one.
 	for _, script := range []string{
 		"docker network connect meshkv web; docker network disconnect front web",
 		"docker network disconnect back web",

@@ -172,7 +172,7 @@ func (linux) AddRoutes(h containernet.Host, a containernet.Attachment) error {
 	if err != nil {
 		return err
 	}
-	const maxSteps = 3 // restore the default route, move it, and add the rules that depend on it
+	const maxSteps = 3 // restore, move or rank the default routes, twice, and add the rules that depend on them
 	for range maxSteps {
 		legs, exits, err := examineNamespace(h, h.Segments(), hostAddrs, a.Netns)
 		if err == nil {

@@ -88,6 +88,9 @@ func planExits(exits []exit, published publishedPorts) (p exitPlan, err error) {
 	}
 	p.restoreDisplaced(defaultsIn(displacedTable, routes), defaults)
 	p.leaveInternal(exits, defaults)
+	if len(exits) > 0 && !p.movesDefault {
+		p.rankDefaults(defaults)
+	}
 	if !p.movesDefault {
 		err = p.routeBySource(exits, published, routes)
 	}
@@ -119,17 +122,43 @@ func (p *exitPlan) leaveInternal(exits []exit, defaults []netlink.Route) {
 	}
 }
 
-// moveDefault does not use RouteReplace, which would overwrite a route that the container has set meanwhile.
-func moveDefault(old netlink.Route, to exit) error {
-	moved := &netlink.Route{LinkIndex: to.link, Gw: to.gateway.AsSlice(), Priority: old.Priority, Protocol: old.Protocol}
-	err := netlink.RouteAppend(moved)
+// rankDefaults leaves only the default route that is in use with the lowest metric. podman gives all of them the same
+// one. Linux then switches between them as ARP entries age, and the host drops the packets of open connections as forged.
+func (p *exitPlan) rankDefaults(defaults []netlink.Route) {
+	tied := slices.DeleteFunc(slices.Clone(defaults), func(r netlink.Route) bool { return r.Priority != defaults[0].Priority }) // they are sorted
+	if len(tied) < 2 {
+		return
+	}
+	var keep int
+	if used, err := netlink.RouteGet(anyOutsideAddr); err == nil && len(used) > 0 { // fails if a VPN's rule rejects the address
+		keep = max(0, slices.IndexFunc(tied, func(r netlink.Route) bool { return r.LinkIndex == used[0].LinkIndex }))
+	}
+	for _, r := range slices.Delete(tied, keep, keep+1) {
+		demoted := r
+		demoted.Priority += r.LinkIndex // which is unique
+		p.movesDefault = true
+		p.add(func() error { _, err := swapRoute(r, demoted); return err })
+	}
+}
+
+// anyOutsideAddr is reserved for documentation, so only a default route matches it.
+var anyOutsideAddr = net.IPv4(192, 0, 2, 1)
+
+// swapRoute replaces a route, unless the container has changed it meanwhile. RouteReplace would undo that change.
+func swapRoute(old, next netlink.Route) (swapped bool, err error) {
+	err = netlink.RouteAppend(&next)
 	added := err == nil
 	if !added && !errors.Is(err, unix.EEXIST) { // podman adds a default route for each network
-		return err
+		return false, err
 	}
-	if err := netlink.RouteDel(&old); errors.Is(err, unix.ESRCH) && added {
-		return netlink.RouteDel(moved)
-	} else if err != nil {
+	if err = netlink.RouteDel(&old); errors.Is(err, unix.ESRCH) && added {
+		return false, netlink.RouteDel(&next)
+	}
+	return err == nil, err
+}
+
+func moveDefault(old netlink.Route, to exit) error {
+	if swapped, err := swapRoute(old, netlink.Route{LinkIndex: to.link, Gw: to.gateway.AsSlice(), Priority: old.Priority, Protocol: old.Protocol}); !swapped {
 		return err
 	}
 	return netlink.RouteReplace(&netlink.Route{Table: displacedTable, LinkIndex: old.LinkIndex, Gw: old.Gw, Priority: to.link})

@@ -17,8 +17,11 @@ import (
 // through the wrong bridge looks forged, so rules in the container send it through the network of its source address.
 //
 // The rules directly precede that of the main table, so those of a VPN in the container still apply. They
-// match only the published ports, so the container's own connections always follow its default route.
+// match only the published ports and the resolver, so the container's own connections always follow its default route.
 const (
+	// resolverPriority routes DNS queries by their source address. Clients such as nginx keep one socket,
+	// and with it one source address, while the routes change.
+	resolverPriority = 32763
 	specificPriority = 32764 // looks up the main table, without its default route
 	sourcePriority   = 32765 // looks up the table of the source address
 )
@@ -26,7 +29,7 @@ const (
 // dynamicAddrSysctl lets a TCP socket that is still connecting choose a new source address if its own has no route.
 const dynamicAddrSysctl = "/proc/sys/net/ipv4/ip_dynaddr"
 
-// A sourceRule is a routing rule in a container. Without a table, it rejects packets.
+// A sourceRule is a routing rule in a container. Without a table, it rejects packets. Without ports, it matches DNSAddr.
 type sourceRule struct {
 	from  netip.Addr
 	ports portRange
@@ -44,6 +47,10 @@ func (r sourceRule) netlink() *netlink.Rule {
 		return n
 	}
 	n.Priority, n.Src = sourcePriority, vxlan.IPNet(netip.PrefixFrom(r.from, 32))
+	if r.ports == (portRange{}) {
+		n.Priority, n.Dst = resolverPriority, vxlan.IPNet(netip.PrefixFrom(containernet.DNSAddr, 32))
+		return n
+	}
 	n.IPProto, n.Sport = r.ports.protocol, netlink.NewRulePortRange(r.ports.first, r.ports.last)
 	if r.table == 0 {
 		n.Type = unix.FR_ACT_UNREACHABLE
@@ -60,6 +67,8 @@ func listSourceRules() (own []sourceRule, supported bool, err error) {
 	for _, r := range rules {
 		switch {
 		case r.Protocol != unix.RTPROT_KERNEL:
+		case r.Priority == resolverPriority && r.Src != nil:
+			own = append(own, sourceRule{from: addrOf(r.Src.IP), table: r.Table})
 		case r.Priority == specificPriority:
 			own = append(own, specificRule)
 		case r.Priority == sourcePriority && r.Src != nil && r.Sport != nil:
@@ -69,7 +78,7 @@ func listSourceRules() (own []sourceRule, supported bool, err error) {
 	return own, true, err
 }
 
-// routeBySource plans the rules for the exits that the default route does not serve, and deletes all other rules.
+// routeBySource plans the rules for the exits, and deletes all other rules.
 func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes []netlink.Route) error {
 	have, supported, err := listSourceRules()
 	if err != nil || !supported {
@@ -77,14 +86,14 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 	}
 	var want []sourceRule
 	for _, e := range exits {
-		if defaults := defaultsIn(unix.RT_TABLE_MAIN, routes); len(defaults) == 1 && e.carries(defaults[0]) {
-			continue
-		}
-		replies := replyRules(e, published, have)
-		if len(replies) > 0 && len(defaultsIn(e.table(), routes)) == 0 {
+		if len(defaultsIn(e.table(), routes)) == 0 {
 			p.add(func() error {
 				return netlink.RouteReplace(&netlink.Route{Table: e.table(), LinkIndex: e.link, Gw: e.gateway.AsSlice()})
 			})
+		}
+		want = append(want, sourceRule{from: e.addr, table: e.table()})
+		if e.carries(defaultsIn(unix.RT_TABLE_MAIN, routes)[0]) {
+			continue
 		}
 		stalled, err := stalledRules(e, published[e.addr])
 		if err != nil {
@@ -93,7 +102,7 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 		if len(without(stalled, have)) > 0 {
 			p.add(func() error { return os.WriteFile(dynamicAddrSysctl, []byte("1"), 0) })
 		}
-		want = slices.Concat(want, replies, stalled)
+		want = slices.Concat(want, replyRules(e, published, have), stalled)
 	}
 	if len(want) > 0 {
 		want = slices.Insert(want, 0, specificRule)
@@ -114,7 +123,7 @@ func (e exit) table() int { return firstTable + e.link }
 func replyRules(e exit, published publishedPorts, current []sourceRule) (rules []sourceRule) {
 	ports, known := published[e.addr]
 	if !known {
-		return slices.DeleteFunc(slices.Clone(current), func(r sourceRule) bool { return r.from != e.addr || r.table != e.table() })
+		return slices.DeleteFunc(slices.Clone(current), func(r sourceRule) bool { return r.from != e.addr || r.table != e.table() || r.ports == portRange{} })
 	}
 	for _, r := range portRanges(ports) {
 		rules = append(rules, sourceRule{e.addr, r, e.table()})
