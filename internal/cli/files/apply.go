@@ -121,9 +121,12 @@ func (s *syncer) revert(ctx context.Context) error {
 
 // reload is not interrupted by a shutdown, which would leave the service's state unknown.
 func (s *syncer) reload(ctx context.Context) error {
-	defer func() { s.health, s.restored = newHealthWatch(), false }()
-	if s.Reload == nil {
-		return nil
+	defer func() { s.health = newHealthWatch() }()
+	if s.Reload != nil {
+		if err := s.Reload(context.WithoutCancel(ctx), s.dir.Path()); err != nil {
+			return err
+		}
 	}
-	return s.Reload(context.WithoutCancel(ctx), s.dir.Path())
+	s.note("record the reload", s.dir.MarkReloaded())
+	return nil
 }

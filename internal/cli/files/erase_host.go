@@ -37,7 +37,7 @@ func (s *syncer) advanceErasure(ctx context.Context, p plan.Push, newer plan.His
 	finished := state.Live.State == plan.Complete && state.Live.Compare(p) >= 0 && !state.Switching
 	if finished && s.Disk.Copy { // the record of p may have arrived after the switch to a newer push
 		s.dir.SetOmissions(s.omissions(state.Live))
-		err = s.restoreFiles(ctx)
+		err = s.restoreAndReload(ctx)
 	}
 	err = errors.Join(err, s.dir.Erase(p.Erased, func(id string) bool {
 		_, spared := newer.Find(id)

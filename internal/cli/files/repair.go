@@ -15,7 +15,7 @@ func (s *syncer) repair(ctx context.Context) {
 	s.repairAt = time.Now().Add(repairEvery/2 + rand.N(repairEvery)) // random, so that few hosts repair at once
 	if !s.dir.State().Switching {
 		s.note("renew the stored files", s.renewTree(ctx))
-		s.note("restore the files", s.restoreFiles(ctx))
+		s.note("restore the files", s.restoreAndReload(ctx))
 	}
 	s.hashFiles()
 	if s.conn != nil {
@@ -23,16 +23,21 @@ func (s *syncer) repair(ctx context.Context) {
 	}
 }
 
-// restoreFiles undoes edits and deletions. With Copy, it then reloads, because the service may have loaded them.
-func (s *syncer) restoreFiles(ctx context.Context) error {
+// restoreFiles undoes edits and deletions.
+func (s *syncer) restoreFiles() error {
 	missing, err := s.dir.Repair()
 	if len(missing) > 0 {
-		s.restored = true
 		s.Logger.Warn("restored files that were deleted on this host", "files", plan.ListNames(missing))
 	}
+	return err
+}
+
+// restoreAndReload restores the files, and runs the reload that this or an earlier restoration requires.
+func (s *syncer) restoreAndReload(ctx context.Context) error {
+	err := s.restoreFiles()
 	switch {
-	case err != nil || !s.Disk.Copy:
-	case !s.restored:
+	case err != nil:
+	case !s.dir.NeedsReload():
 		s.repairReload = retryTimer{}
 	case !time.Now().Before(s.repairReload.retryAt):
 		s.reloadErr = s.reload(ctx)
@@ -106,7 +111,11 @@ func (s *syncer) resume() error {
 		return nil
 	}
 	defer s.hashFiles()
-	return s.dir.Switch(state.Live.ID)
+	if !s.Disk.Copy {
+		return s.dir.Switch(state.Live.ID)
+	}
+	s.repairAt = time.Time{} // the repair reloads, unless a newer push does so first
+	return s.restoreFiles()
 }
 
 // reopenIfDeleted starts over as a restart would, if someone has deleted or moved the directory or its trees.

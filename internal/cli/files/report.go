@@ -74,7 +74,6 @@ func (s *syncer) warning() string {
 
 func (s *syncer) noteDiscard(name, savedAs string) {
 	s.Logger.Warn("replaced a file that was edited on this host", "file", name, "saved_as", savedAs)
-	s.restored = true
 	s.discarded = truncate(name + " was edited on this host and has been replaced; the edited copy is " + savedAs)
 }
 

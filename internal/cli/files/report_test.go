@@ -164,3 +164,41 @@ func TestModeOutlastsADeletionWhileSyncIsStopped(t *testing.T) {
 		}
 	})
 }
+
+func TestRestorationAtTheStartIsReloaded(t *testing.T) {
+	runLayouts(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.kill()
+		must(t, os.Remove(filepath.Join(h.dir, "a")))
+		for range 2 {
+			h.start()
+			nodetest.Settle(3 * time.Second)
+			h.kill()
+		}
+		want := 1
+		if f.copies {
+			want = 2
+		}
+		if len(h.loaded) != want {
+			t.Errorf("got %d reloads, want %d", len(h.loaded), want)
+		}
+	})
+}
+
+func TestPendingReloadOutlastsARestart(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.copies = true
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		must(t, errors.Join(os.Remove(filepath.Join(h.dir, "a")), h.reload(t.Context(), h.dir)))
+		h.down.Store(true)
+		nodetest.Settle(time.Minute)
+		h.kill()
+		h.down.Store(false)
+		h.start()
+		f.await(v1, h)
+	})
+}

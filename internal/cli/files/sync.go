@@ -60,7 +60,6 @@ type syncer struct {
 	modified     []string // the files that differed from the live push when they were last hashed
 	repairAt     time.Time
 	reloadErr    error             // of a return to an earlier push, which happens regardless
-	restored     bool              // files were restored since the last reload
 	repairReload retryTimer        // delays the reloads of consecutive repairs
 	modeErr      error             // of the last saveMode
 	unchecked    string            // the last push that went live despite its check

@@ -29,6 +29,11 @@ func handOver(s *store, from, to layout) (State, error) {
 			*p = plan.Push{}
 		}
 	}
+	if names, _ := s.modified(from); len(names) > 0 || s.NeedsReload() { // a push without its tree is applied again
+		if err := to.requireReload(); err != nil {
+			return state, err
+		}
+	}
 	if err := from.switchTo(state.Live.ID); err != nil {
 		return state, err
 	}

@@ -172,9 +172,17 @@ func (c *copies) repair() (missing []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	differs := false // in more than a mode
 	for _, name := range t.changed() {
-		if t.disk.at(name).Kind == absent {
+		found := t.disk.at(name)
+		if found.Kind == absent {
 			missing = append(missing, name)
+		}
+		differs = differs || found.fingerprint() != t.want[name].fingerprint()
+	}
+	if differs {
+		if err := c.requireReload(); err != nil {
+			return nil, err
 		}
 	}
 	if err := t.run(); err != nil {

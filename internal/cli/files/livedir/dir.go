@@ -36,6 +36,7 @@ type layout interface {
 	candidate(id string) (string, error)
 	switchTo(id string) error
 	repair() (restored []string, err error)
+	requireReload() error
 	shows(f plan.File) bool
 	saveMode(top entry) error
 	adopted() bool
@@ -193,10 +194,12 @@ func (d *Dir) Switch(id string) error { return d.layout.switchTo(id) }
 func (d *Dir) Repair() (missing []string, err error) { return d.layout.repair() }
 
 // Modified hashes the files in the directory, and returns those that differ from the live push.
-func (d *Dir) Modified() (names []string, err error) {
-	index, err := d.Index(d.state.Live.ID)
+func (d *Dir) Modified() (names []string, err error) { return d.modified(d.layout) }
+
+func (s *store) modified(l layout) (names []string, err error) {
+	index, err := s.Index(s.state.Live.ID)
 	for _, f := range index.Files {
-		if !d.layout.shows(f) {
+		if !l.shows(f) {
 			names = append(names, f.Path)
 		}
 	}

@@ -1,0 +1,17 @@
+package livedir
+
+// needsReloadPath is an empty file in the store, which exists while a reload is due.
+const needsReloadPath = "needs_reload"
+
+// NeedsReload reports whether files were restored since MarkReloaded, even by an earlier process.
+// The repairs of the layout of links do not count.
+func (s *store) NeedsReload() bool {
+	_, err := s.root.Lstat(needsReloadPath)
+	return err == nil
+}
+
+// MarkReloaded records that the service has loaded the files in the directory.
+func (s *store) MarkReloaded() error { return s.root.RemoveAll(needsReloadPath) }
+
+// requireReload must precede the restoration, so that a crash cannot drop the reload.
+func (s *store) requireReload() error { return s.replaceFile(needsReloadPath, nil) }
