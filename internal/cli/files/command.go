@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/cli/files/mountns"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
 )
 
@@ -38,7 +39,16 @@ func ShellAt(ctx context.Context, line string, timeout time.Duration, at string)
 		return nil, fmt.Errorf("create a mount namespace: %w", err)
 	}
 	return func(ctx context.Context, dir string) error {
-		return runShell(ctx, line, at, timeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, dir, at) })
+		readOnly, err := mountns.ReadOnly(dir, at)
+		if err != nil {
+			return err
+		}
+		err = runShell(ctx, line, at, timeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, dir, at) })
+		if err != nil && len(readOnly) > 0 {
+			return fmt.Errorf("%w; these paths were read-only, because they are too large or impossible to copy: %s; if the check must write to one, move it out of %s and leave a symbolic link",
+				err, plan.ListNames(readOnly), at)
+		}
+		return err
 	}, nil
 }
 

@@ -120,14 +120,17 @@ func TestCheckCannotChangeTheHostsFiles(t *testing.T) {
 			if err := exec.Command("/bin/sh", "-c", wrapper+" unshare -rm true").Run(); err != nil {
 				t.Skip("SKIPPED, NOT TESTED: no mount namespace:", err)
 			}
+			s.sh("mkdir live/latin1-\xe9")
 			s.sh("mkdir live/large; truncate -s 1G live/large/file; echo own | tee live/own live/large/own src/a; chown -R 65534:65534 live state")
 			s.sync(wrapper, "web", s.dir+"/live", "--check", "echo check >own && grep own large/own && echo check >large/own")
-			if err := s.push(); !strings.Contains(fmt.Sprint(err), "large/own: Read-only") {
+			if err := s.push(); !strings.Contains(fmt.Sprint(err), "large/own: Read-only file system; these paths were read-only") {
 				t.Errorf("the push returned %v", err)
 			}
 			if got := s.sh("cat live/own live/large/own"); got != "own\nown" {
 				t.Errorf("the host's files have %q", got)
 			}
+			s.sh("mv live/large large; ln -s ../large live/large") // as the error advises
+			must(t, s.push())
 		})
 	}
 }

@@ -55,19 +55,14 @@ func mount(candidate, dir string) error {
 	if candidate == dir {
 		return bind(candidate, dir)
 	}
-	err := fs.WalkDir(os.DirFS(candidate), ".", func(name string, e fs.DirEntry, err error) error {
-		if err != nil || e.Type() != fs.ModeSymlink {
-			return err
-		}
-		link := filepath.Join(candidate, name)
-		target, err := os.Readlink(link)
-		if err != nil || target != filepath.Join(dir, name) {
-			return err
-		}
-		return mountTarget(link, target)
-	})
+	names, err := ReadOnly(candidate, dir)
 	if err != nil {
 		return err
+	}
+	for _, name := range names {
+		if err := mountTarget(filepath.Join(candidate, name), filepath.Join(dir, name)); err != nil {
+			return err
+		}
 	}
 	return bind(candidate, dir)
 }
