@@ -39,6 +39,7 @@ type erasure struct {
 	Erased
 	quoting map[string]bool // the keys of records whose command output may quote the path
 	orphans []plan.Hash     // the other chunks of deleted pushes among those records, which no later erasure could find
+	strays  []string        // the keys of chunks that an earlier run has erased, and a host has uploaded again
 
 	rest   map[string]plan.Index // by the ID of each retained push that has the path: its other files
 	doomed map[plan.Hash]bool    // the chunks of the path
@@ -64,13 +65,13 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 	}
 	// The records go last, so that a repetition finds what they refer to. Until then, a host may
 	// upload a chunk or report its output again.
-	if err = e.eraseContents(ctx, false); err == nil {
+	if err = e.eraseContents(ctx); err == nil {
 		err = e.rewritePushes(ctx)
 	}
 	if err == nil {
-		err = e.eraseContents(ctx, true)
+		err = e.eraseLateWrites(ctx)
 	}
-	e.Keys = append(e.Keys, slices.Sorted(maps.Keys(e.quoting))...)
+	e.Keys = slices.Concat(e.Keys, e.strays, slices.Sorted(maps.Keys(e.quoting)))
 	if err != nil {
 		return e.Erased, fmt.Errorf("%s is only partly erased: %w; repeat the command", path, err)
 	}
@@ -78,11 +79,8 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 }
 
 // eraseContents erases the chunks of the path, and the output that may quote them.
-func (e *erasure) eraseContents(ctx context.Context, onlyStored bool) error {
+func (e *erasure) eraseContents(ctx context.Context) error {
 	for _, key := range e.Keys {
-		if _, err := e.get(ctx, key); onlyStored && errors.Is(err, client.ErrNotFound) {
-			continue
-		}
 		if err := e.delete(ctx, key); err != nil {
 			return err
 		}
@@ -158,6 +156,9 @@ func (e *erasure) search(ctx context.Context, pushes plan.History) error {
 	}
 	if len(twins) > 0 {
 		e.opts.Progress("warning: these files have had the same contents, which stay until you erase them too: " + plan.ListNames(slices.Sorted(maps.Keys(twins))))
+	}
+	if repeated {
+		return e.searchStrays(ctx, pushes)
 	}
 	return nil
 }

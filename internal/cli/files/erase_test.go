@@ -242,3 +242,41 @@ func TestExcludedFileStaysUntilItIsErased(t *testing.T) {
 		f.await(tree{"a": "1"}, h)
 	})
 }
+
+func TestRepeatedErasureFindsALateUpload(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1})}
+		m, store := f.agents[0], f.store(f.agents[0])
+		nodetest.Settle(10 * time.Second)
+		f.push(m, tree{"a": "1", ".env": "secret"})
+		key, unrelated := site.chunkKey(plan.Sum([]byte("secret"))), site.chunkKey(plan.Sum([]byte("upload")))
+		must(t, store.put(t.Context(), unrelated, []byte("upload"), nil))
+		var uploaded client.Moment
+		calls := 0
+		eraser := faultyEraser{Eraser: withoutHistory{m.Node}, beforeErase: func() error {
+			switch calls++; calls {
+			case 2: // the first sweep has deleted the chunk
+				must(t, store.put(t.Context(), key, []byte("secret"), nil))
+				nodetest.Settle(time.Second)
+				uploaded.At = time.Now()
+				nodetest.Settle(time.Second)
+			case 3:
+				return client.ErrTimeout
+			}
+			return nil
+		}}
+		o := PublishOptions{Wait: time.Minute, Progress: func(string) {}}
+		_, err := store.Erase(t.Context(), eraser, ".env", o)
+		wantError(t, err, "only partly erased")
+		erased, err := store.Erase(t.Context(), eraser, ".env", o)
+		must(t, err)
+		if len(erased.Keys) != 1 || erased.Keys[0] != key {
+			t.Errorf("the repetition has erased %q, want only %s", erased.Keys, key)
+		}
+		nodetest.Settle(20 * time.Second)
+		_, err = store.get(t.Context(), key)
+		if past, _ := m.Node.GetAt(t.Context(), site.Keyspace, key, uploaded); past.Entry != nil || err == nil {
+			t.Errorf("reading the chunk returns %v, and its past is %+v", err, past.Entry)
+		}
+	})
+}
