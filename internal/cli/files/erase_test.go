@@ -240,6 +240,15 @@ func TestExcludedFileStaysUntilItIsErased(t *testing.T) {
 		_, err = store.Erase(t.Context(), h.Node, ".env", o)
 		must(t, err)
 		f.await(tree{"a": "1"}, h)
+
+		// The erasure is over, even if another one gives its push a new ID.
+		must(t, os.WriteFile(filepath.Join(h.dir, ".env"), []byte("secret"), 0o644))
+		nodetest.Settle(time.Minute)
+		f.push(h.Machine, tree{"b": "1"})
+		_, err = store.Erase(t.Context(), h.Node, "a", o)
+		must(t, err)
+		nodetest.Settle(time.Minute)
+		f.await(tree{"b": "1", ".env": "secret"}, h)
 	})
 }
 

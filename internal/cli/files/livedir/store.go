@@ -20,7 +20,7 @@ const (
 	lockPath    = "lock"
 	treesPath   = "trees"
 	editedPath  = "edited"  // the files that others have put in the place of pushed ones
-	erasedPath  = "erased"  // an empty directory for each push whose erasure is finished
+	erasedPath  = "erased"  // an empty directory for each finished erasure
 	scratchPath = "scratch" // where an entry is prepared before it is renamed
 )
 
@@ -204,12 +204,12 @@ func (s *store) eraseSaved(top string, spared func(id string) bool) error {
 	return err
 }
 
-// MarkErased records that the erasure of a push is finished.
+// MarkErased records that an erasure is finished.
 func (s *store) MarkErased(id string) error {
 	return s.root.MkdirAll(path.Join(erasedPath, id), s.perm)
 }
 
-// HasErased reports whether MarkErased was called for a push.
+// HasErased reports whether MarkErased was called for an erasure.
 func (s *store) HasErased(id string) bool {
 	_, err := s.root.Lstat(path.Join(erasedPath, id))
 	return err == nil
