@@ -132,8 +132,10 @@ func TestSyncRebuildsADeletedDirectory(t *testing.T) {
 				f.addHosts(f.agents...)
 				h := f.hosts[0]
 				f.push(h.Machine, v1)
+				nodetest.Settle(time.Second) // RemoveAll fails if sync is still writing
 				must(t, damage(h.dir))
 				f.await(v1, h)
+				nodetest.Settle(time.Second)
 				must(t, damage(h.dir))
 				f.push(h.Machine, v2)
 				f.await(v2, h)
