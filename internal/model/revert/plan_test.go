@@ -343,7 +343,9 @@ func TestUndoRestoresAnyValue(t *testing.T) {
 			}
 			passesThrough := second > 1 || len(r.steps) == second // the value may have returned without the undo
 			r.steps = append(r.steps, first...)
-			if passesThrough && slices.Contains([]undo.Reason{undo.Changed, undo.Added}, r.plan().Skipped) {
+			p := r.plan()
+			renewed := p.Action == "" && p.Have.Kind == crdt.KindCounter && second > 0 // a later writer's deadline stays
+			if passesThrough && (renewed || p.Skipped == undo.Changed || p.Skipped == undo.Added) {
 				return
 			}
 		}
