@@ -45,6 +45,14 @@ func parseChainPath(path string) (c chain, ok bool) {
 	return chain{Inc(v.fixed()), v.fixed()}, true
 }
 
+// chainOf returns the chain whose running total or increment is stored at path.
+func chainOf(path string) (c chain, ok bool) {
+	if c, ok = parseChainPath(path); !ok {
+		_, c, ok = parseIncrementPath(path)
+	}
+	return c, ok
+}
+
 func actorPath(prefix string, inc Inc) string {
 	return string(binary.BigEndian.AppendUint64([]byte(prefix), uint64(inc)))
 }
@@ -284,9 +292,7 @@ func counterOf(cells iter.Seq[*Cell]) counter {
 			for ch, t := range decodeBaseline(cell.Value) {
 				c.base.raise(ch, t)
 			}
-		} else if ch, ok := parseChainPath(cell.Path); ok {
-			c.merge(ch, cell.Value)
-		} else if _, ch, ok := parseIncrementPath(cell.Path); ok {
+		} else if ch, ok := chainOf(cell.Path); ok {
 			c.merge(ch, cell.Value)
 		}
 	}

@@ -65,6 +65,15 @@ func (d *Draft) SetTotals(key string, totals map[Dot]Total, marks map[Dot]revers
 	if err != nil {
 		return err
 	}
+	// Reads would take an older version under another path for a concurrent one.
+	older := slices.DeleteFunc(slices.Collect(d.cellsUnder(key, "", KindCounter)), func(c *Cell) bool {
+		series, ok := chainOf(c.Path)
+		_, written := totals[Dot(series)]
+		return !ok || !written
+	})
+	if err := d.removeAll(slices.Values(older)); err != nil {
+		return err
+	}
 	for _, series := range slices.SortedFunc(maps.Keys(totals), Dot.Compare) {
 		path, life := chain(series).path(), Lifetime{}
 		if increment {

@@ -169,7 +169,7 @@ func (a *app) notePlan(p transfer.Plan) {
 	a.noteUnreachable(p.Unreachable)
 	if p.CorrectsCounters && len(p.Unreachable) > 0 {
 		fmt.Fprintln(a.stderr, "meshkv: warning: if those nodes are running, revert these counters on one side only, or wait until they are reachable; "+
-			"repairs on both sides can cancel each other if one of them reverts a reset, or keeps later adds")
+			"different repairs on both sides can conflict if one of them reverts a reset, and 'meshkv rollback' then corrects the counter")
 	}
 }
 

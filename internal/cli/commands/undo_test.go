@@ -372,6 +372,26 @@ func TestUndoOfCounterWarnsDuringPartition(t *testing.T) {
 	})
 }
 
+func TestUnmarkedMergeWaitsForAllNodes(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 2})[0]}
+		s.do("counter add ks/n 100")
+		merge := "undo ks/n --merge --since " + pause()
+		s.do("counter add ks/n 20")
+		between := pause()
+		merge += " --until " + between
+		s.do("counter add ks/n 5", "undo ks/n --since "+between, "counter add ks/n 1")
+		bed.cutOff("a2", "a1")
+		nodetest.Settle(10 * time.Second)
+		s.expect(merge, codeOK, "when all nodes are back")
+		s.expect("get ks/n", codeOK, "121")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		s.do(merge)
+		s.expect("get ks/n", codeOK, "101")
+	})
+}
+
 func TestUndoAcrossGap(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 1})

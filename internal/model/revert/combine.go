@@ -139,7 +139,7 @@ func (c *combiner) finish() Plan {
 	p := o.planHead(empty)
 	e := c.edit()
 	e.Remove, e.Add = append(e.Remove, p.Edit.Remove...), append(e.Add, p.Edit.Add...)
-	e.corrections, e.incremented = p.Edit.corrections, p.Edit.incremented
+	e.counterEdit = p.Edit.counterEdit
 	e.setExpiry, e.deadline = p.Edit.setExpiry, p.Edit.deadline
 	c.growth += p.Edit.growth()
 	p.Edit, p.Action = e, cmp.Or(p.Action, c.plan.Action)

@@ -37,6 +37,12 @@ func correctionOf(series crdt.Dot) crdt.Dot {
 	return crdt.Dot{Inc: correctionInc, Seq: h.Sum64() | 1<<63} // a reset may prune a low number from its baseline
 }
 
+// partsOf returns the running totals in cells, and separately their baseline.
+func partsOf(cells []*crdt.Cell) (totals, baseline tally) {
+	totals, baseline, _ = crdt.ResolveCells(nil).CounterTotals(slices.Values(cells), func(*crdt.Cell) bool { return true })
+	return totals, baseline
+}
+
 // tallyOf returns the tally of an initial number.
 func tallyOf(n int64) tally {
 	if n < 0 {
@@ -76,9 +82,12 @@ func (t tally) number() (int64, bool) {
 }
 
 // correctionsTo returns what the corrections must contribute to give t the value of want. It omits
-// those that stay as they are.
-func (t tally) correctionsTo(want tally) tally {
+// those that stay as they are. No correction is lower than its total in floor.
+func (t tally) correctionsTo(want, floor tally) tally {
 	needed := make(tally)
+	for id := range floor {
+		needed[id] = crdt.Total{}
+	}
 	for series, wanted := range want {
 		missing := wanted
 		if !isCorrection(series) {
@@ -97,8 +106,8 @@ func (t tally) correctionsTo(want tally) tally {
 	}
 	for id, total := range needed {
 		// A total can only grow. Raising both of its parts by the same amount keeps its value.
-		over := excess(t[id], total)
-		raise := max(over.Plus, over.Minus)
+		over, under := excess(t[id], total), excess(floor[id], total)
+		raise := max(over.Plus, over.Minus, under.Plus, under.Minus)
 		needed[id] = sum(total, crdt.Total{Plus: raise, Minus: raise})
 		if needed[id] == t[id] {
 			delete(needed, id)
@@ -107,11 +116,13 @@ func (t tally) correctionsTo(want tally) tally {
 	return needed
 }
 
-// batches splits t into parts that fit in one op each, together with a base.
+// batchSize is how many corrections fit in one op, together with a base.
+const batchSize = crdt.MaxBatchBytes / (2*crdt.MaxKeyBytes + reversal.MaxBytes)
+
+// batches splits t into parts that fit in one op each.
 func (t tally) batches() iter.Seq[tally] {
 	return func(yield func(tally) bool) {
-		const size = crdt.MaxBatchBytes / (2*crdt.MaxKeyBytes + reversal.MaxBytes)
-		for ids := range slices.Chunk(slices.SortedFunc(maps.Keys(t), crdt.Dot.Compare), size) {
+		for ids := range slices.Chunk(slices.SortedFunc(maps.Keys(t), crdt.Dot.Compare), batchSize) {
 			batch := make(tally, len(ids))
 			for _, id := range ids {
 				batch[id] = t[id]
@@ -123,6 +134,14 @@ func (t tally) batches() iter.Seq[tally] {
 	}
 }
 
+// A counterEdit is the part of an [Edit] that only a counter needs.
+type counterEdit struct {
+	corrections tally    // the running totals to write
+	marks       profiles // what they have reverted
+	unmarked    bool     // see [Edit.Unmarked]
+	incremented bool     // they need a base; see crdt.Draft.Increment
+}
+
 // restoreCounter completes e for a counter. It reports false if the correction overflows.
 //
 // A writer that has not seen a delete continues its running total, which brings the whole total
@@ -130,8 +149,9 @@ func (t tally) batches() iter.Seq[tally] {
 // again under their own paths, where reads take the higher of two totals. Only the remaining
 // difference goes into corrections; see [tally].
 func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int64) bool {
+	_, baseline := partsOf(slices.Concat(kept, u.totals))
 	for _, c := range u.totals {
-		if restored := copyOf(c); !slices.ContainsFunc(kept, hasPath(c.Path)) {
+		if restored := copyOf(c); !slices.ContainsFunc(kept, hasPath(c.Path)) && !isBelow(c, baseline) {
 			e.Add, kept = append(e.Add, restored), append(kept, &restored)
 		}
 	}
@@ -145,7 +165,8 @@ func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int6
 	default:
 		want.tally = tallyOf(want.Number)
 	}
-	e.corrections, e.incremented = after.tally.correctionsTo(want.tally), want.incremented
+	e.incremented = want.incremented || slices.ContainsFunc(kept, isIncrement)
+	e.corrections = after.tally.correctionsAcross(u.cleared, want.tally)
 	if len(e.corrections) == 0 && after.Kind == 0 { // a counter with the value 0 needs a cell too
 		e.corrections[correctionOf(crdt.Dot{})] = crdt.Total{}
 	}
@@ -154,6 +175,7 @@ func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int6
 	maps.Copy(result, after.tally)
 	fits := true
 	for id, total := range e.corrections {
+		e.unmarked = e.unmarked || !e.marks[id].Explains(after.marks[id], positionOf(excess(total, after.tally[id])))
 		stored := sum(total, after.baseline[id])
 		result[id], e.corrections[id] = total, stored
 		fits = fits && max(stored.Plus, stored.Minus) < math.MaxUint64
@@ -161,3 +183,17 @@ func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int6
 	n, ok := result.number()
 	return fits && ok && n == want.Number
 }
+
+// isBelow reports whether c is a running total that a reset has overtaken. If its writer continued it,
+// the baseline would swallow the next adds.
+func isBelow(c *crdt.Cell, baseline tally) bool {
+	totals, _ := partsOf([]*crdt.Cell{c})
+	for series, total := range totals {
+		if excess(baseline[series], total) != (crdt.Total{}) {
+			return true
+		}
+	}
+	return false
+}
+
+func isIncrement(c *crdt.Cell) bool { return isCounter(c) && c.Annotation() }

@@ -17,11 +17,9 @@ type Edit struct {
 	expect []*crdt.Cell // the live cells on which the plan is based
 	scope  *scope       // what expect covers; nil for the whole key
 
-	corrections tally    // the running totals that correct a counter
-	marks       profiles // what they have reverted
-	incremented bool     // they need a base; see crdt.Draft.Increment
-	setExpiry   bool
-	deadline    int64
+	counterEdit
+	setExpiry bool
+	deadline  int64
 }
 
 // edit returns the write that turns have into want, or the reason why there is none.
@@ -182,6 +180,10 @@ func (e *Edit) growth() (growth int) {
 
 // Corrects reports whether e writes a correction of a counter.
 func (e *Edit) Corrects() bool { return len(e.corrections) > 0 }
+
+// Unmarked reports whether a correction has an amount that its marks do not record, and so may not add
+// up with a concurrent one.
+func (e *Edit) Unmarked() bool { return e.unmarked }
 
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.
 func (e *Edit) OnlyRewrites() bool { return len(e.corrections) == 0 && !e.setExpiry }

@@ -139,7 +139,7 @@ func (m *merger) noteDeleted(ch change) {
 	if len(deleted) == 0 {
 		return
 	}
-	totals, _, _ := crdt.ResolveCells(deleted).CounterTotals(slices.Values(deleted), func(*crdt.Cell) bool { return true })
+	totals, _ := partsOf(deleted)
 	for series, total := range totals {
 		if m.ledger.appeared[series] {
 			m.kept.drop(series, total)
@@ -267,7 +267,7 @@ func (m *merger) offer(p Plan, s *state, nowMs int64) Plan {
 func (m *merger) plan(have Value, nowMs int64) Plan {
 	r := m.result
 	want := Value{Kind: crdt.KindCounter, Deadline: r.before.Deadline, tally: r.adds, marks: r.before.marks, merged: m.kept}
-	want.incremented = slices.ContainsFunc(m.newest, func(c *crdt.Cell) bool { return isCounter(c) && c.Annotation() })
+	want.incremented = slices.ContainsFunc(m.newest, isIncrement)
 	want.tally.add(r.before.tally)
 	if m.ledger.dropped != 0 { // the amounts that earlier repairs have reverted move to another correction
 		for series, total := range have.tally {

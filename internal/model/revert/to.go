@@ -62,7 +62,7 @@ func DeletedTotals(live []*crdt.Cell, steps iter.Seq[Step]) (totals []*crdt.Cell
 // writerOf identifies the writer of a total, which continues only its newest one. The baseline and each
 // correction count as writers of their own.
 func writerOf(total *crdt.Cell) string {
-	totals, _, _ := crdt.ResolveCells(nil).CounterTotals(slices.Values([]*crdt.Cell{total}), func(*crdt.Cell) bool { return true })
+	totals, _ := partsOf([]*crdt.Cell{total})
 	for series := range totals {
 		if !isCorrection(series) {
 			return strconv.FormatUint(uint64(series.Inc), 10)

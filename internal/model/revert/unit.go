@@ -20,6 +20,7 @@ type unit struct {
 	target  []*crdt.Cell // the state before the run; set when the run has ended
 	thenMs  int64        // the time of the run's oldest change
 	totals  []*crdt.Cell // the running totals of a counter that the run has deleted, newest first
+	cleared tally        // the adds that the run has reset; see withCleared
 	renewed int64        // the last deadline of the value from before the run
 	changed bool         // the run has changed more than deadlines
 	blocked bool         // an unselected change follows the run
@@ -123,6 +124,7 @@ func (u *unit) extendRun(ch change) {
 		u.renewed, u.changed = 0, true
 	}
 	u.totals = appendDeleted(u.totals, ch)
+	u.cleared = withCleared(u.cleared, ch, u.state.heads)
 }
 
 // appendDeleted appends the running totals that ch has deleted, unless totals has their paths.

@@ -1,0 +1,123 @@
+package revert
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/meshkv/meshkv/internal/model/undo"
+)
+
+// rollBack reverts all but the given number of oldest changes.
+func (r *replica) rollBack(kept int) Plan {
+	for i := range r.steps {
+		r.steps[i].Choice = Unselected
+		if i < len(r.steps)-kept {
+			r.steps[i].Choice = Selected
+		}
+	}
+	return r.undo()
+}
+
+func (r *replica) number() int64 { return valueOf(r.Cells().ByKey(key), r.nowMs, false).Number }
+
+// amount returns the amount of the add with index i. No two sums of such amounts are equal.
+func amount(t *rapid.T, i int) int64 {
+	return rapid.SampledFrom([]int64{4, -4}).Draw(t, "sign") << (2 * i)
+}
+
+// A counterModel runs commands on a replica, and checks each result against a plain number.
+type counterModel struct {
+	*replica
+	values  []int64 // after each command
+	lengths []int   // of steps, likewise
+}
+
+// run executes a command. n is the amount, or for a rollback the index of an earlier command.
+func (m *counterModel) run(command string, n int64) {
+	want := m.number() + n
+	switch command {
+	case "add":
+		m.do(Unselected, count(n))
+	case "increment":
+		m.do(Unselected, increment(n))
+	case "reset":
+		m.do(Unselected, reset)
+		want = 0
+	case "delete":
+		m.do(Unselected, del)
+		want = 0
+	case "rollback":
+		m.rollBack(m.lengths[n])
+		want = m.values[n]
+	case "restore":
+		live := m.Cells().ByKey(key)
+		if p := ToCounter(undo.Counter{Key: []byte(key), N: n}, live, DeletedTotals(live, slices.Values(m.steps)), m.nowMs); p.Action != "" {
+			m.apply(p.Edit)
+		}
+		want = n
+	}
+	if m.number() != want {
+		m.t.Fatalf("%s %d after the values %v: got %d, want %d", command, n, m.values, m.number(), want)
+	}
+	m.values, m.lengths = append(m.values, want), append(m.lengths, len(m.steps))
+}
+
+func TestCounterFollowsModelThroughRepairs(t *testing.T) {
+	commands := []string{"add", "increment", "reset", "delete", "rollback", "rollback", "restore"}
+	rapid.Check(t, func(t *rapid.T) {
+		m := counterModel{newReplica(t, 1), []int64{0}, []int{0}}
+		for i := range 20 {
+			if command := rapid.SampledFrom(commands).Draw(t, "command"); command == "rollback" {
+				m.run(command, rapid.Int64Range(0, int64(i)).Draw(t, "to"))
+			} else {
+				m.run(command, amount(t, i))
+			}
+		}
+	})
+}
+
+// The sides of a partition return to different times. Together they have reverted everything since the
+// earlier one.
+func TestSidesRevertAcrossResets(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		add := rapid.SampledFrom([]string{"add", "increment"}).Draw(t, "type")
+		a, b := counterModel{replica: newReplica(t, 1)}, newReplica(t, 2)
+		a.run(add, 1)
+		for i := range 8 {
+			a.run(rapid.SampledFrom([]string{add, add, "reset", "delete"}).Draw(t, "command"), amount(t, i))
+		}
+		b.receive(Unselected, a.replica)
+		b.steps, b.nowMs = slices.Clone(a.steps), a.nowMs
+		earliest := len(a.values)
+		for _, r := range []*replica{a.replica, b} {
+			i := rapid.IntRange(0, len(a.values)-1).Draw(t, "to")
+			if r.rollBack(a.lengths[i]).Action != undo.Put { // a delete loses against any concurrent write
+				return
+			}
+			earliest = min(earliest, i)
+		}
+		a.receive(Unselected, b)
+		if want := fmt.Sprint("counter ", a.values[earliest]); a.String() != want {
+			t.Fatalf("got %s, want %s", a, want)
+		}
+	})
+}
+
+func TestRollbacksOfManyResetsKeepCounterSmall(t *testing.T) {
+	r := newReplica(t, 1)
+	r.do(Unselected, count(100))
+	for range 100 {
+		r.do(Unselected, count(7), reset)
+		r.rollBack(1)
+	}
+	cells, bytes := r.Cells().ByKey(key), 0
+	for _, c := range cells {
+		bytes += size(c)
+	}
+	if r.number() != 100 || bytes > 2000 {
+		t.Errorf("got %s in %d cells of %d bytes", r, len(cells), bytes)
+	}
+}
