@@ -93,14 +93,22 @@ func (m *Mesh) handshake(ctx context.Context, kind byte, addr string, self hello
 // handshakeWith is like handshake, but takes only the detours that the target allows.
 func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self hello, to target) (net.Conn, hello, error) {
 	factor, inc := time.Duration(1), uint64(0) // inc is the process that the dial is meant for
+	toSeed := kind == kindHello && to.name == ""
 	m.mu.Lock()
 	if rec := m.roster.records[to.name]; rec != nil {
 		inc = rec.inc()
-	} else if kind == kindHello && to.name == "" {
+	} else if toSeed {
 		factor = m.roster.seedTimeoutFactor(addr)
 	}
 	m.mu.Unlock()
-	dctx, cancel := context.WithTimeout(ctx, factor*m.transport.dialTimeoutTo(to))
+	to.connectTimeout = factor * m.transport.dialTimeoutTo(to)
+	timeout := to.connectTimeout
+	// A busy peer computes its half of a TLS handshake even if the dialer has given up, so
+	// repeating the dial early would keep it busy.
+	if toSeed || m.local().DelaysFailures() {
+		timeout += helloTimeout
+	}
+	dctx, cancel := context.WithTimeout(ctx, timeout)
 	name := to.name
 	conn, err := m.transport.dial(dctx, addr, to)
 	cancel()

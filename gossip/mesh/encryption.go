@@ -20,6 +20,10 @@ import (
 const (
 	tlsRecord      = 22 // first byte of a TLS stream
 	maxEnrollments = 64 // concurrent enrollment connections; one source address may use a quarter
+
+	// A starved node serves maxHandshakes at once, and closes a connection that has waited for handshakeWait.
+	maxHandshakes = 4
+	handshakeWait = 1500 * time.Millisecond
 )
 
 // A peerConn is a TLS connection to an authenticated peer. It is closed when the peer
@@ -129,8 +133,15 @@ func (t *transport) receive(conn net.Conn, release func()) {
 		conn.Close()
 		return
 	}
+	endTurn, ok := t.admitHandshake()
+	if !ok {
+		t.count.inc(&t.count.StreamsOverLimit)
+		conn.Close()
+		return
+	}
 	c := &peerConn{TLS: nowait.Server(conn, first, t.security.Accept()), t: t, reverse: isReverseConn(conn)}
 	err = c.Handshake()
+	endTurn()
 	if err == nil && c.ConnectionState().NegotiatedProtocol == trust.JoinProtocol {
 		t.handleEnrollment(c.TLS, forwarded || c.reverse, identified)
 		return
@@ -155,6 +166,14 @@ func (t *transport) receive(conn net.Conn, release func()) {
 		return
 	}
 	t.dispatch(c, first[0], identified)
+}
+
+// admitHandshake waits until this node has CPU time for an inbound TLS handshake; see [admission.Gate.Admit].
+func (t *transport) admitHandshake() (endTurn func(), ok bool) {
+	if !t.router.local().LimitsHandshakes() {
+		return func() {}, true
+	}
+	return t.handshakes.Admit(t.ctx)
 }
 
 // refuseRevoked answers the hello of a revoked node with a refusal that contains the

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh/internal/detour"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/gateways"
@@ -35,6 +36,9 @@ type target struct {
 	name    string
 	reverse bool // the member may be asked to dial out
 	hops    byte // the number of gateways that the stream may pass
+
+	// connectTimeout, if not 0, limits the part of a dial that precedes the TLS handshake.
+	connectTimeout time.Duration
 }
 
 // anyRoute returns the target that allows all detours to the named member.

@@ -1,8 +1,16 @@
 package mesh
 
 import (
+	"fmt"
+	"net"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
+	"github.com/meshkv/meshkv/gossip/overlay"
+	"github.com/meshkv/meshkv/trust"
 )
 
 func TestBusySeedIsDialedLessOften(t *testing.T) {
@@ -44,5 +52,101 @@ func TestOverloadedSeedClosesUnwantedLinksSooner(t *testing.T) {
 	r.monitor.TimerFired(epoch, now)
 	if closed := len(r.tick(now, 9)); closed != joined {
 		t.Errorf("%d of %d links are closed", closed, joined)
+	}
+}
+
+// A seed that keeps refuting its failure shows that the mass start has not ended.
+func TestSlowMassStartExtendsWarmup(t *testing.T) {
+	r := warmingRoster()
+	for age := 20 * time.Second; age <= liveness.MaxWarmup; age += 20 * time.Second {
+		now, want := epoch.Add(age), "x suspect 1"
+		if age == liveness.MaxWarmup {
+			want = "x failed 1"
+		}
+		r.updateMember(now, member("x", 1, StatusFailed))
+		expect(t, fmt.Sprint("after ", age), drain(r), []string{want})
+		r.updateMember(now, member("x", 1, StatusAlive))
+		drain(r)
+	}
+}
+
+// warmingRoster returns the roster of a node that has started at epoch, in a large cluster whose seed is x.
+func warmingRoster() *roster {
+	x := member("x", 1, StatusAlive)
+	x.Addr = "10.0.0.1:1"
+	r := testRoster("m", uint64(crdt.NewInc(epoch.UnixMilli(), 1)), x.Addr)
+	r.setWant(nil)
+	r.updateMember(epoch, x)
+	for i := range overlay.MaxComplete {
+		r.updateMember(epoch, member(fmt.Sprint("n", i), 1, StatusAlive))
+	}
+	r.tick(epoch, 0)
+	drain(r)
+	return r
+}
+
+func TestSeedIsNotDialedWhileItMayRefute(t *testing.T) {
+	r := warmingRoster()
+	x := r.records["x"].member
+	x.Status = StatusFailed
+	r.updateMember(epoch, x)
+	for _, after := range []time.Duration{liveness.MaxFailureDelay - time.Second, liveness.MaxFailureDelay} {
+		now := epoch.Add(after)
+		r.tick(now, 0)
+		if due := !r.seedSatisfied(now, r.seeds[0]); due != (after == liveness.MaxFailureDelay) {
+			t.Errorf("after %v, a dial is due: %t", after, due)
+		}
+	}
+}
+
+// A secured seed that needs longer than Timings.DialTimeout for a handshake still admits the first dial.
+func TestDialerWaitsForHandshakeOfBusySeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSecuredCluster(t)
+		seed := c.run(trust.Server, "a", 1, func(cfg *Config) { cfg.Network = slowAccepts{cfg.Network} })
+		b := c.run(trust.Member, "b", 2, nil, seed.Addr())
+		b.sees(waitTimeout, StatusAlive, "a")
+		wantAtMost(t, "failed dials", b.Stats().DialFailures, 0)
+	})
+}
+
+// slowAccepts is a network whose listeners need 2 s for each connection.
+type slowAccepts struct{ Network }
+
+func (n slowAccepts) ListenTCP(addr string) (net.Listener, error) {
+	l, err := n.Network.ListenTCP(addr)
+	return delayedListener{l}, err
+}
+
+type delayedListener struct{ net.Listener }
+
+func (l delayedListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	if err == nil {
+		time.Sleep(2 * time.Second)
+	}
+	return conn, err
+}
+
+func TestStarvedSeedLimitsHandshakes(t *testing.T) {
+	const dials = 20
+	for starved, want := range map[bool]int64{false: 0, true: dials - 2*maxHandshakes} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newSecuredCluster(t)
+			seed := c.run(trust.Server, "a", 1, nil)
+			if starved {
+				seed.Mesh.mu.Lock()
+				seed.roster.monitor.TimerFired(time.Now().Add(-time.Second), time.Now())
+				seed.Mesh.mu.Unlock()
+			}
+			time.Sleep(time.Second)
+			for range dials {
+				must(c.dial(seed.Addr()).Write([]byte{tlsRecord}))
+			}
+			time.Sleep(2 * handshakeWait)
+			if got := seed.Stats().StreamsOverLimit; got != want {
+				t.Errorf("starved %t: %d of %d handshakes were rejected, want %d", starved, got, dials, want)
+			}
+		})
 	}
 }

@@ -212,6 +212,11 @@ func (m *Mesh) noteStall(name string, inc uint64) {
 
 // connect opens a raw stream, without TLS or a handshake.
 func (t *transport) connect(ctx context.Context, addr string, to target) (net.Conn, error) {
+	if to.connectTimeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, to.connectTimeout)
+		defer cancel()
+	}
 	for _, g := range t.gateways() {
 		if g.name == to.name {
 			return t.network.DialTCP(ctx, g.addr)

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -238,7 +239,15 @@ func (r *roster) seedSatisfied(now time.Time, s *seed) bool {
 	if len(addrs) == 0 || !s.refreshAt.IsZero() && !now.Before(s.refreshAt) {
 		return false
 	}
-	return !slices.ContainsFunc(addrs, func(a string) bool { return !r.addrReached(s, a) })
+	return !slices.ContainsFunc(addrs, func(a string) bool { return r.needsSeedDial(s, a) })
+}
+
+// needsSeedDial reports whether to dial the given address of seed s. A member whose refutation this
+// node awaits is probably overloaded, and dials by all nodes would delay that refutation.
+func (r *roster) needsSeedDial(s *seed, addr string) bool {
+	rec := cmp.Or(r.records[s.answered[addr]], r.recordAt(addr))
+	awaited := rec != nil && !rec.suspectUntil.IsZero() && r.alive > 0
+	return !awaited && !r.addrReached(s, addr)
 }
 
 // nextSeedAddrs stores the seed's newly resolved addresses and returns up to
@@ -252,7 +261,7 @@ func (r *roster) nextSeedAddrs(s *seed, resolved []string) (try []string) {
 	first := s.cursor
 	for i := range n {
 		at := (first + i) % n
-		if a := s.resolved[at]; len(try) < maxSeedDials && !r.addrReached(s, a) && !r.reachingFormer(a) {
+		if a := s.resolved[at]; len(try) < maxSeedDials && r.needsSeedDial(s, a) && !r.reachingFormer(a) {
 			try = append(try, a)
 			s.cursor = at + 1
 		}

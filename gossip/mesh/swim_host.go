@@ -91,8 +91,7 @@ func (h swimHost) Send(packet []byte, to swim.Address) error { return h.transpor
 
 func (h swimHost) Dial(ctx context.Context, member swim.Address) (net.Conn, error) {
 	to := anyRoute(member.Name)
-	ctx, cancel := context.WithTimeout(ctx, h.transport.dialTimeoutTo(to))
-	defer cancel()
+	to.connectTimeout = h.transport.dialTimeoutTo(to) // memberlist limits the whole dial
 	return h.transport.dial(ctx, member.Addr, to)
 }
 

@@ -12,7 +12,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/admission"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/detour"
+	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/swim"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/oserr"
@@ -42,7 +44,8 @@ type transport struct {
 	// onLink handles a mesh stream, in the stream's own goroutine, after the magic byte
 	// has been read. It must call the function known once it has read the hello.
 	onLink       func(conn net.Conn, known func())
-	unidentified *connLimiter // limits inbound streams whose protocol is not yet known
+	handshakes   admission.Gate // see admitHandshake
+	unidentified *connLimiter   // limits inbound streams whose protocol is not yet known
 	swim         *swim.Agent
 
 	router    router
@@ -74,6 +77,7 @@ type transport struct {
 // A router opens the streams that take a detour, and records what a transport learns about
 // paths. The Mesh implements it.
 type router interface {
+	local() liveness.Local
 	reverseDial(ctx context.Context, name string) (net.Conn, error)
 	dialThrough(ctx context.Context, g gatewayRoute, to target) (_ net.Conn, hops byte, err error)
 	noteBlocked(name string)
@@ -127,6 +131,7 @@ func newTransport(n Network, bind string, count *counters, dialTimeout time.Dura
 	copier := new(detour.Copier)
 	t := &transport{
 		network: n, count: count, dialTimeout: dialTimeout, tcp: tcp, udp: udp,
+		handshakes:   admission.NewGate(maxHandshakes, handshakeWait),
 		unidentified: newConnLimiter(maxSniffing, maxSniffing),
 		copier:       copier, rendezvous: detour.NewRendezvous(copier), reverseDials: detour.NewInbox(),
 	}

@@ -44,6 +44,10 @@ func (l Local) DelaysFailures() bool { return l.Starved || l.Large && l.WarmingU
 // makes some replace links, which leads to more suspicions.
 func (l Local) ShedsLoad() bool { return l.Large && l.Starved }
 
+// LimitsHandshakes reports whether this node serves only a few TLS handshakes at once, so that it
+// has CPU time left for pings and refutations. A seed may not know yet that the cluster is large.
+func (l Local) LimitsHandshakes() bool { return l.Starved }
+
 // Vouches reports whether this node acks pings on behalf of a member whose link last carried
 // data silence ago, and is pinged every linkPing. A member that hundreds of nodes contact at
 // once is too slow to ack pings itself. In a small cluster, vouching would only delay the

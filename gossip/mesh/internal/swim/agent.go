@@ -24,6 +24,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/meshkv/meshkv/gossip/mesh/internal/admission"
 	"github.com/meshkv/meshkv/gossip/mesh/internal/liveness"
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 )
@@ -138,7 +139,7 @@ type Agent struct {
 	streams   chan net.Conn
 	conns     streamSet
 	joins     chan Address
-	pushPulls pushPullGate
+	pushPulls admission.Gate
 	received  *dedupFilter // the updates that have arrived recently
 	flooded   *dedupFilter // the updates that flood has sent recently
 
@@ -162,7 +163,7 @@ func New(cfg Config, host Host) *Agent {
 		cfg: cfg, host: host,
 		packets: make(chan *memberlist.Packet, 64), streams: make(chan net.Conn), joins: make(chan Address, joinQueue),
 		conns:     streamSet{open: make(map[*stream]bool)},
-		pushPulls: newPushPullGate(), received: newDedupFilter(), flooded: newDedupFilter(), passedOn: make(map[string]uint64),
+		pushPulls: admission.NewGate(MaxServedPushPulls, pushPullWait), received: newDedupFilter(), flooded: newDedupFilter(), passedOn: make(map[string]uint64),
 	}
 	a.accusations.RefutationPeriod = time.Duration(cfg.SuspicionMult) * cfg.ProbeInterval // the shortest suspicion timeout
 	a.log = &libraryLog{log: cfg.Logger, count: &a.Count, refuted: a.awaitRefutation, ackedOverTCP: func(name string) { host.Pinged(name, AckedOverTCP) }}

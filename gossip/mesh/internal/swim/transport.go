@@ -58,10 +58,12 @@ func (a *Agent) enqueue(p *memberlist.Packet) bool {
 // the stream because too many peers are exchanging member lists with this node.
 func (a *Agent) HandleStream(ctx context.Context, conn net.Conn, first byte) (admitted bool) {
 	if first == pushPullType {
-		if conn, admitted = a.pushPulls.admit(ctx, conn); !admitted {
+		endTurn, ok := a.pushPulls.Admit(ctx)
+		if !ok {
 			conn.Close()
 			return false
 		}
+		conn = admittedConn{conn, endTurn}
 	}
 	c := a.conns.track(conn, []byte{first})
 	select {

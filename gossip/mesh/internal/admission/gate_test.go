@@ -1,7 +1,6 @@
-package swim
+package admission
 
 import (
-	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -9,26 +8,25 @@ import (
 	"time"
 )
 
-func TestPushPullGate(t *testing.T) {
+func TestGate(t *testing.T) {
+	const atOnce = 4
 	for _, c := range []struct {
 		name  string
 		takes time.Duration
 		want  int64
 	}{
 		{"fast", 10 * time.Millisecond, 100},
-		{"overloaded", 600 * time.Millisecond, 5 * MaxServedPushPulls},
-		{"stalled peers", time.Minute, 3 * MaxServedPushPulls},
+		{"overloaded", 600 * time.Millisecond, 5 * atOnce},
+		{"stalled peers", time.Minute, 3 * atOnce},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newPushPullGate()
+			g := NewGate(atOnce, 2500*time.Millisecond)
 			var served atomic.Int64
 			var requests sync.WaitGroup
 			for range 100 {
 				requests.Go(func() {
-					conn, _ := net.Pipe()
-					conn, ok := g.admit(t.Context(), conn)
-					defer conn.Close()
-					if ok {
+					if endTurn, ok := g.Admit(t.Context()); ok {
+						defer endTurn()
 						served.Add(1)
 						time.Sleep(c.takes)
 					}
