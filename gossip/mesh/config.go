@@ -164,7 +164,7 @@ type Timings struct {
 	GossipInterval   time.Duration
 	PushPullInterval time.Duration // time between full state syncs with a random member; default 15 s
 	Redial           time.Duration // time between the starts of dials to a failed member or seed; default 2 s
-	DialTimeout      time.Duration // limit for opening a connection; default 1.5 s
+	DialTimeout      time.Duration // limit for opening a connection; TLS with a busy peer gets more time; default 1.5 s
 	LinkPing         time.Duration // time between link pings, which the two sides send alternately; default 1.2 s
 	LinkSilence      time.Duration // a link that receives nothing for this long is closed; default 5 s
 	LinkSurplus      time.Duration // a link that neither side wants for this long is closed; default 10 s

@@ -93,19 +93,20 @@ func (m *Mesh) handshake(ctx context.Context, kind byte, addr string, self hello
 // handshakeWith is like handshake, but takes only the detours that the target allows.
 func (m *Mesh) handshakeWith(ctx context.Context, kind byte, addr string, self hello, to target) (net.Conn, hello, error) {
 	factor, inc := time.Duration(1), uint64(0) // inc is the process that the dial is meant for
-	toSeed := kind == kindHello && to.name == ""
+	mayBeBusy := false
 	m.mu.Lock()
 	if rec := m.roster.records[to.name]; rec != nil {
 		inc = rec.inc()
-	} else if toSeed {
-		factor = m.roster.seedTimeoutFactor(addr)
+		mayBeBusy = rec.fails == 0 && m.local().DelaysFailures() // further dials must soon reveal a frozen member
+	} else if kind == kindHello && to.name == "" {
+		factor, mayBeBusy = m.roster.seedTimeoutFactor(addr), true
 	}
 	m.mu.Unlock()
 	to.connectTimeout = factor * m.transport.dialTimeoutTo(to)
 	timeout := to.connectTimeout
 	// A busy peer computes its half of a TLS handshake even if the dialer has given up, so
 	// repeating the dial early would keep it busy.
-	if toSeed || m.local().DelaysFailures() {
+	if mayBeBusy {
 		timeout += helloTimeout
 	}
 	dctx, cancel := context.WithTimeout(ctx, timeout)

@@ -21,7 +21,7 @@ const (
 	tlsRecord      = 22 // first byte of a TLS stream
 	maxEnrollments = 64 // concurrent enrollment connections; one source address may use a quarter
 
-	// A starved node serves maxHandshakes at once, and closes a connection that has waited for handshakeWait.
+	// A starved node serves maxHandshakes at once, and ignores a connection that has waited for handshakeWait.
 	maxHandshakes = 4
 	handshakeWait = 1500 * time.Millisecond
 )
@@ -135,7 +135,10 @@ func (t *transport) receive(conn net.Conn, release func()) {
 	}
 	endTurn, ok := t.admitHandshake()
 	if !ok {
+		// Let the dialer time out. It would take a closed connection for a node without TLS.
 		t.count.inc(&t.count.StreamsOverLimit)
+		timeout.Reset(2 * sniffTimeout)
+		_, _ = io.Copy(io.Discard, conn)
 		conn.Close()
 		return
 	}

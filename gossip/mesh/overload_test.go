@@ -1,8 +1,11 @@
 package mesh
 
 import (
+	"errors"
 	"fmt"
 	"net"
+	"os"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -140,10 +143,22 @@ func TestStarvedSeedLimitsHandshakes(t *testing.T) {
 				seed.Mesh.mu.Unlock()
 			}
 			time.Sleep(time.Second)
+			var conns []net.Conn
 			for range dials {
-				must(c.dial(seed.Addr()).Write([]byte{tlsRecord}))
+				conn := c.dial(seed.Addr())
+				conn.SetDeadline(time.Now().Add(2 * handshakeWait))
+				must(conn.Write([]byte{tlsRecord}))
+				conns = append(conns, conn)
 			}
-			time.Sleep(2 * handshakeWait)
+			var reads sync.WaitGroup
+			for _, conn := range conns {
+				reads.Go(func() {
+					if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
+						t.Errorf("got %v, after which a permissive dialer would try plaintext", err)
+					}
+				})
+			}
+			reads.Wait()
 			if got := seed.Stats().StreamsOverLimit; got != want {
 				t.Errorf("starved %t: %d of %d handshakes were rejected, want %d", starved, got, dials, want)
 			}

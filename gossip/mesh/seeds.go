@@ -245,9 +245,12 @@ func (r *roster) seedSatisfied(now time.Time, s *seed) bool {
 // needsSeedDial reports whether to dial the given address of seed s. A member whose refutation this
 // node awaits is probably overloaded, and dials by all nodes would delay that refutation.
 func (r *roster) needsSeedDial(s *seed, addr string) bool {
+	if r.addrReached(s, addr) {
+		return false
+	}
 	rec := cmp.Or(r.records[s.answered[addr]], r.recordAt(addr))
 	awaited := rec != nil && !rec.suspectUntil.IsZero() && r.alive > 0
-	return !awaited && !r.addrReached(s, addr)
+	return !awaited
 }
 
 // nextSeedAddrs stores the seed's newly resolved addresses and returns up to

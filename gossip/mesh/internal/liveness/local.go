@@ -67,7 +67,7 @@ func (m *Monitor) TimerFired(due, now time.Time) (late bool) {
 	return true
 }
 
-// NoteOverload records a late timer, or a member that has refuted its failure. That restarts the
+// NoteOverload records repeated late timers, or a member that has refuted its failure. That restarts the
 // warm-up unless it has ended, because a slow mass start keeps the seeds busy for longer than the other nodes.
 func (m *Monitor) NoteOverload(uptime time.Duration) {
 	if m.warmingUp(uptime) {
