@@ -151,13 +151,6 @@ func (p Profile) Lacks(all Profile) (amounts Totals) {
 	return amounts
 }
 
-// Explains reports whether the change from the earlier marks to p accounts for the net amount that their
-// correction has gained.
-func (p Profile) Explains(earlier Profile, gained Totals) bool {
-	marked := earlier.Lacks(p)
-	return gained[0]-gained[1] == marked[0]-marked[1]
-}
-
 // Append appends the encoding of p to b. For each half, that is the number of its steps, and the length
 // and number of each step, all as uvarints. The zero Profile has an empty encoding.
 func (p Profile) Append(b []byte) []byte {

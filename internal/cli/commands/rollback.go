@@ -16,10 +16,10 @@ import (
 
 func (a *app) rollbackCommand() *cobra.Command {
 	var (
-		o           transfer.RollbackOptions
-		to          momentFlag
-		prefix      string
-		yes, nxKeys bool
+		o                       transfer.RollbackOptions
+		to                      momentFlag
+		prefix                  string
+		yes, nxKeys, requireAll bool
 	)
 	cmd := &cobra.Command{
 		Use:   "rollback KS --to TIME [--prefix P] | rollback KS FILE",
@@ -40,6 +40,8 @@ func (a *app) rollbackCommand() *cobra.Command {
 				return exactArgs("KS")(cmd, args)
 			case len(args) == 1 || cmd.Flags().Changed("prefix"):
 				return usererr.Usagef("pass --to with a time such as 10m, or an export as FILE; --prefix requires --to")
+			case requireAll:
+				return usererr.Usagef("--require-all requires --to")
 			case nxKeys:
 				return usererr.Usagef("--nx-keys requires --to")
 			}
@@ -47,7 +49,10 @@ func (a *app) rollbackCommand() *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if to.Moment != nil {
-				return a.rollbackTo(cmd.Context(), transfer.UndoOptions{Keyspace: args[0], Prefix: prefix, Since: *to.Moment, Request: undo.Request{NXKeys: nxKeys}, DryRun: o.DryRun}, yes)
+				return a.rollbackTo(cmd.Context(), transfer.UndoOptions{
+					Keyspace: args[0], Prefix: prefix, Since: *to.Moment,
+					Request: undo.Request{NXKeys: nxKeys}, DryRun: o.DryRun, RequireAll: requireAll,
+				}, yes)
 			}
 			res, err := a.transferClient().Rollback(cmd.Context(), args[0], a.input(args[1]), o)
 			if err != nil {
@@ -59,9 +64,10 @@ func (a *app) rollbackCommand() *cobra.Command {
 	cmd.Flags().Var(&to, "to", "roll back to this time: "+momentUsage)
 	cmd.Flags().StringVar(&prefix, "prefix", "", "with --to, roll back only the keys with this prefix")
 	cmd.Flags().BoolVar(&nxKeys, "nx-keys", false, "with --to, "+nxKeysUsage)
+	cmd.Flags().BoolVar(&requireAll, "require-all", false, "with --to, "+requireAllUsage)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only show what would be changed")
-	disableEnv(cmd, "to", "prefix", "nx-keys")
+	disableEnv(cmd, "to", "prefix", "nx-keys", "require-all")
 	return a.bulkClientFlags(cmd)
 }
 

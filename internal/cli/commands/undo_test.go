@@ -372,23 +372,23 @@ func TestUndoOfCounterWarnsDuringPartition(t *testing.T) {
 	})
 }
 
-func TestUnmarkedMergeWaitsForAllNodes(t *testing.T) {
+func TestRequireAllKeepsRepairsFromBothSides(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 2})[0]}
-		s.do("counter add ks/n 100")
-		merge := "undo ks/n --merge --since " + pause()
-		s.do("counter add ks/n 20")
-		between := pause()
-		merge += " --until " + between
-		s.do("counter add ks/n 5", "undo ks/n --since "+between, "counter add ks/n 1")
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		a, b := shell{bed, all[0]}, shell{bed, all[1]}
+		a.do("counter add ks/n 100")
+		then := pause()
+		a.do("counter add ks/n 20", "counter reset ks/n")
+		pause()
+		undo, rollback := "undo ks --require-all --since "+then, "keyspace rollback ks --require-all --to "+then
 		bed.cutOff("a2", "a1")
 		nodetest.Settle(10 * time.Second)
-		s.expect(merge, codeOK, "when all nodes are back")
-		s.expect("get ks/n", codeOK, "121")
+		a.expect(undo, codeUnavailable, "unreachable: a2")
+		b.expect(rollback, codeUnavailable, "unreachable: a1")
 		bed.cluster.Net.Heal()
 		nodetest.Settle(time.Minute)
-		s.do(merge)
-		s.expect("get ks/n", codeOK, "101")
+		a.expect(rollback, codeOK, "1 put")
+		a.expect("counter get ks/n", codeOK, "100")
 	})
 }
 

@@ -33,6 +33,7 @@ type UndoOptions struct {
 	Since            client.Moment
 	Request          undo.Request
 	DryRun           bool // only plan
+	RequireAll       bool // reject a plan that names unreachable nodes
 }
 
 // Select validates the flags of an undo, and stores them in o. until may be nil.

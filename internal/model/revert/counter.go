@@ -138,7 +138,6 @@ func (t tally) batches() iter.Seq[tally] {
 type counterEdit struct {
 	corrections tally    // the running totals to write
 	marks       profiles // what they have reverted
-	unmarked    bool     // see [Edit.Unmarked]
 	incremented bool     // they need a base; see crdt.Draft.Increment
 }
 
@@ -165,8 +164,7 @@ func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int6
 	default:
 		want.tally = tallyOf(want.Number)
 	}
-	e.incremented = want.incremented || slices.ContainsFunc(kept, isIncrement)
-	e.corrections = after.tally.correctionsAcross(u.cleared, want.tally)
+	e.corrections, e.incremented = after.correctionsAcross(u.cleared, want.tally), want.incremented
 	if len(e.corrections) == 0 && after.Kind == 0 { // a counter with the value 0 needs a cell too
 		e.corrections[correctionOf(crdt.Dot{})] = crdt.Total{}
 	}
@@ -175,7 +173,6 @@ func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int6
 	maps.Copy(result, after.tally)
 	fits := true
 	for id, total := range e.corrections {
-		e.unmarked = e.unmarked || !e.marks[id].Explains(after.marks[id], positionOf(excess(total, after.tally[id])))
 		stored := sum(total, after.baseline[id])
 		result[id], e.corrections[id] = total, stored
 		fits = fits && max(stored.Plus, stored.Minus) < math.MaxUint64
@@ -190,6 +187,18 @@ func isBelow(c *crdt.Cell, baseline tally) bool {
 	totals, _ := partsOf([]*crdt.Cell{c})
 	for series, total := range totals {
 		if excess(baseline[series], total) != (crdt.Total{}) {
+			return true
+		}
+	}
+	return false
+}
+
+// isRewritten reports whether c is a correction that added has too, perhaps under another path.
+func isRewritten(c *crdt.Cell, added []*crdt.Cell) bool {
+	was, _ := partsOf([]*crdt.Cell{c})
+	is, _ := partsOf(added)
+	for series := range was {
+		if _, ok := is[series]; ok && isCorrection(series) {
 			return true
 		}
 	}

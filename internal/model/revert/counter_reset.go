@@ -14,7 +14,7 @@ const maxCleared = 1 << 52
 // their own paths: those before a reset, and removed increments. before is the state before ch. It stops
 // collecting once the corrections would not fit in one op.
 func withCleared(cleared tally, ch change, before []*crdt.Cell) tally {
-	if ch.former || len(cleared) > batchSize || !slices.ContainsFunc(ch.removed, isCounter) || isAdd(ch) {
+	if ch.former || len(cleared) > batchSize || !slices.ContainsFunc(ch.removed, isCounter) || replacesOneCell(ch) {
 		return cleared
 	}
 	after := state{heads: slices.Clone(before), outlined: true}
@@ -33,8 +33,8 @@ func withCleared(cleared tally, ch change, before []*crdt.Cell) tally {
 	return result
 }
 
-// isAdd reports whether ch has only replaced one cell, as most changes of a counter do.
-func isAdd(ch change) bool {
+// replacesOneCell reports whether ch has only replaced one cell, as an add does.
+func replacesOneCell(ch change) bool {
 	return len(ch.added) == 1 && len(ch.removed) == 1 && ch.added[0].Path == ch.removed[0].Path
 }
 
@@ -42,13 +42,17 @@ func isAdd(ch change) bool {
 // the adds that want lacks. That does not change the value of any correction. Unlike net amounts, however,
 // both parts only grow as a repair reaches further back, so that the repair with the earliest time wins over
 // concurrent ones.
-func (t tally) correctionsAcross(cleared, want tally) tally {
+func (v Value) correctionsAcross(cleared, want tally) tally {
 	floor := make(tally)
 	for series, amount := range cleared {
-		floor[correctionOf(series)] = sum(amount, negated(excess(sum(t[series], amount), want[series])))
+		if v.tally[series] != (crdt.Total{}) && v.baseline[series] == (crdt.Total{}) {
+			continue // the total is back under its own path
+		}
+		unwanted := excess(sum(v.tally[series], amount), want[series])
+		floor[correctionOf(series)] = sum(amount, negated(unwanted))
 	}
-	if gross := t.correctionsTo(want, floor); len(gross) <= batchSize {
+	if gross := v.tally.correctionsTo(want, floor); len(gross) <= batchSize {
 		return gross
 	}
-	return t.correctionsTo(want, nil) // reads would see the states between several ops
+	return v.tally.correctionsTo(want, nil) // reads would see the states between several ops
 }

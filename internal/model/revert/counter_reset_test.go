@@ -121,3 +121,33 @@ func TestRollbacksOfManyResetsKeepCounterSmall(t *testing.T) {
 		t.Errorf("got %s in %d cells of %d bytes", r, len(cells), bytes)
 	}
 }
+
+func TestSidesRevertResetOfRestoredTotal(t *testing.T) {
+	a, b := newReplica(t, 1), newReplica(t, 2)
+	a.do(Unselected, count(2), del)
+	a.rollBack(1)
+	a.do(Unselected, reset, del)
+	b.receive(Unselected, a)
+	b.steps, b.nowMs = slices.Clone(a.steps), a.nowMs
+	a.do(Unselected, reset)
+	a.rollBack(1)
+	b.rollBack(1)
+	if a.receive(Unselected, b); a.number() != 2 {
+		t.Errorf("got %s", a)
+	}
+}
+
+func TestMergePassesCorrectionThatChangedItsPath(t *testing.T) {
+	r := newReplica(t, 1)
+	r.do(Unselected, count(2), count(4))
+	r.rollBack(1)
+	r.steps = nil
+	r.do(Unselected, increment(16), count(32))
+	r.rollBack(1)
+	r.do(Unselected, increment(128))
+	oldest := len(r.steps) - 1
+	r.steps[oldest].Choice, r.steps[oldest-1].Choice, r.merge = Selected, Unselected, true
+	if p := r.undo(); r.number() != 130 {
+		t.Errorf("got %s, skipped for %q", r, p.Skipped)
+	}
+}

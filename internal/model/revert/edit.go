@@ -181,10 +181,6 @@ func (e *Edit) growth() (growth int) {
 // Corrects reports whether e writes a correction of a counter.
 func (e *Edit) Corrects() bool { return len(e.corrections) > 0 }
 
-// Unmarked reports whether a correction has an amount that its marks do not record, and so may not add
-// up with a concurrent one.
-func (e *Edit) Unmarked() bool { return e.unmarked }
-
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.
 func (e *Edit) OnlyRewrites() bool { return len(e.corrections) == 0 && !e.setExpiry }
 

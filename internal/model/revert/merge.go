@@ -120,7 +120,8 @@ func roleOf(ch change, before []*crdt.Cell) role {
 	res := crdt.ResolveCells(before)
 	foreign := func(c *crdt.Cell) bool { return !isCounter(c) && !isExpiry(c) }
 	lost := func(c *crdt.Cell) bool {
-		return !slices.ContainsFunc(ch.added, hasPath(c.Path)) && res.Visible(c, ch.atMs, crdt.OwnerAlive) == crdt.Shown
+		replaced := slices.ContainsFunc(ch.added, hasPath(c.Path)) || isRewritten(c, ch.added)
+		return !replaced && res.Visible(c, ch.atMs, crdt.OwnerAlive) == crdt.Shown
 	}
 	switch {
 	case ch.choice == Unknown, slices.ContainsFunc(ch.added, foreign), slices.ContainsFunc(ch.removed, lost):

@@ -337,6 +337,7 @@ func TestUndoRestoresAnyValue(t *testing.T) {
 			r.steps = nil
 			run(Selected)
 			second := len(r.steps)
+			renewed := slices.ContainsFunc(r.steps, func(s Step) bool { return slices.ContainsFunc(s.Removed, isExpiry) }) // a later writer's deadline stays
 			r.undo()
 			for i := range r.steps {
 				r.steps[i].Choice, r.steps[i].ByUndo = Unselected, i < len(r.steps)-second
@@ -344,8 +345,8 @@ func TestUndoRestoresAnyValue(t *testing.T) {
 			passesThrough := second > 1 || len(r.steps) == second // the value may have returned without the undo
 			r.steps = append(r.steps, first...)
 			p := r.plan()
-			renewed := p.Action == "" && p.Have.Kind == crdt.KindCounter && second > 0 // a later writer's deadline stays
-			if passesThrough && (renewed || p.Skipped == undo.Changed || p.Skipped == undo.Added) {
+			resetAgain := bad == "counter 0" && second > 0 && p.Action == ""
+			if passesThrough && (renewed || resetAgain || p.Skipped == undo.Changed || p.Skipped == undo.Added) {
 				return
 			}
 		}

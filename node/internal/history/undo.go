@@ -83,7 +83,6 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if err := u.pin(ctx); err != nil {
 		return err
 	}
-	u.noteUnreachable()
 	if u.request.Counters != nil {
 		return u.setCounters(ctx, writes)
 	}
@@ -203,9 +202,6 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	}
 	if u.request.Merge && k.Merged != nil {
 		k.Plan = *k.Merged
-		if k.Edit.Unmarked() && len(u.result.Unreachable) > 0 {
-			k.Skip(undo.Partitioned)
-		}
 	}
 	selected = r.selected
 	if u.request.ConsulOnly && !isConsulKey(&k.Write) {
@@ -330,17 +326,11 @@ func (u *undoer) list(executed bool) {
 			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
 		}
 	}
-	u.noteUnreachable()
-}
-
-// noteUnreachable adds the replicas of an eventual keyspace that are unreachable now to the result.
-func (u *undoer) noteUnreachable() {
-	if u.space != nil {
-		return
-	}
-	for _, m := range u.keeper.cfg.Directory.View().PossibleHolders(u.call.Keyspace) {
-		if !m.Healthy() && !slices.Contains(u.result.Unreachable, m.Name) {
-			u.result.Unreachable = append(u.result.Unreachable, m.Name)
+	if u.space == nil {
+		for _, m := range u.keeper.cfg.Directory.View().PossibleHolders(u.call.Keyspace) {
+			if !m.Healthy() {
+				u.result.Unreachable = append(u.result.Unreachable, m.Name)
+			}
 		}
 	}
 }
