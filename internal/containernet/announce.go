@@ -71,6 +71,9 @@ func (d *daemon) noteAdmitted(hosts []Host) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !reflect.DeepEqual(d.admitted, hosts) {
+		if swarmClaimsDiffer(d.admitted, hosts, d.state.Host.Named.Networks) {
+			wait.Notify(d.networks)
+		}
 		d.admitted = hosts
 		wait.Notify(d.binding)
 		wait.Notify(d.isolation)

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // An Inventory is what a runtime has besides the running containers of meshkv's networks.
@@ -78,42 +81,56 @@ func (v Inventory) stoppedOn(network string) (names []string) {
 	return names
 }
 
-// swarmWitness returns another host which reports that Swarm has the network, or "".
-func swarmWitness(self Host, network string) string {
-	for _, h := range peersOf(self, self.admitted) {
+// swarmClaim returns an error if the record of a peer shows that Swarm has the network, or may have it.
+// Version 0.5 reports a network of Swarm's like any other of the user's, so its report counts only if
+// the network is not in use.
+func swarmClaim(peers []Host, network string, inUse bool) (claim error) {
+	for _, h := range peers {
 		if h.problemOf(swarmTask(network)) != "" {
-			return h.Name
+			return fmt.Errorf("%w, as %s reports; run 'meshkv net rm %s', and use another name", errSwarmName, h.Name, network)
+		}
+		foreign := strings.Contains(h.problemOf(networkTask(network)), "was not created by meshkv")
+		if foreign && h.Level < protocol.NetSurveys && h.Runtime == Docker && !inUse {
+			claim = fmt.Errorf("%s has another network with this name, which may belong to Docker Swarm; if so, run 'meshkv net rm %s', and use another name; otherwise remove that network, or upgrade meshkv there", h.Name, network)
 		}
 	}
-	return ""
+	return claim
 }
 
-// yieldToSwarm returns errSwarmName if this host must leave the name of s to Swarm. A network of
+// swarmClaimsDiffer reports whether two lists of hosts disagree on which of the bound names Swarm may have.
+func swarmClaimsDiffer(before, after []Host, bindings []Binding) bool {
+	return slices.ContainsFunc(bindings, func(b Binding) bool {
+		return (swarmClaim(before, b.Name, false) == nil) != (swarmClaim(after, b.Name, false) == nil)
+	})
+}
+
+// yieldToSwarm returns an error if this host must leave the name of s to Swarm. A network of
 // meshkv's would keep Swarm's containers from starting here, so it is removed unless it has containers.
 func (d *daemon) yieldToSwarm(ctx context.Context, self Host, s Segment, exists bool, inventory Inventory) error {
 	if !exists && inventory.err != nil {
 		return inventory.err
 	}
-	witness := swarmWitness(self, s.Name)
-	if witness == "" && (exists || inventory.checkSwarm(s.Name, SwarmWorker) == nil) {
+	hasStopped := len(inventory.stoppedOn(s.Name)) > 0
+	claim := swarmClaim(peersOf(self, self.admitted), s.Name, hasStopped)
+	if claim == nil && (exists || inventory.checkSwarm(s.Name, SwarmWorker) == nil) {
 		return nil
 	}
 	role, err := d.Runtime.SwarmRole(ctx)
 	if err != nil || role != SwarmWorker { // a manager sees all of Swarm's networks itself
 		return err
 	}
-	if witness == "" {
+	if claim == nil {
 		return inventory.checkSwarm(s.Name, role)
 	}
 	if exists {
-		if len(inventory.stoppedOn(s.Name)) > 0 {
+		if hasStopped || inventory.err != nil {
 			return nil
 		}
 		if removed, err := d.removeIfUnused(ctx, self, s); !removed {
 			return err
 		}
 	}
-	return fmt.Errorf("%w, as %s reports; run 'meshkv net rm %s', and use another name", errSwarmName, witness, s.Name)
+	return claim
 }
 
 // checkFixedAddrs returns an error if a stopped container may have a fixed address in s.

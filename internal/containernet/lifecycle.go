@@ -148,6 +148,9 @@ func (f findings) obstacles(strict bool) (obstacles []string) {
 	} else if strict && len(f.silent) > 0 {
 		obstacles = append(obstacles, joinSome(f.silent, ", ")+": no answer; start or upgrade 'meshkv net run' there")
 	}
+	if strict && f.lacksManager() {
+		obstacles = append(obstacles, "Only a Swarm manager knows whether the name is free, and none has answered; run 'meshkv net run' on a manager")
+	}
 	return obstacles
 }
 

@@ -311,3 +311,49 @@ func TestNewHostWaitsForAFreeBlock(t *testing.T) {
 		awaitNetworks(t, hosts, "shop")
 	})
 }
+
+func TestWorkersWithoutAManager(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		a.runtime.with(func() { a.runtime.role = SwarmWorker })
+		a.expectRefusal(Definition{Name: "shop"}, CreateOptions{Strict: true}, "Swarm manager")
+		for i, name := range []string{"shop", "blog"} {
+			if n, err := a.createAndWait(Definition{Name: name}, CreateOptions{}); n.ReadyHosts() != 2-i || len(failures(n)) > 0 {
+				t.Errorf("got %+v (%v), want the network on every live host", n, err)
+			}
+			b.powerOff()
+			nodetest.Settle(30 * time.Second)
+		}
+	})
+}
+
+func TestWorkerYieldsToAnOlderManager(t *testing.T) {
+	for name, test := range map[string]struct {
+		level   int
+		role    SwarmRole
+		stopped []StoppedContainer
+		keeps   bool
+	}{
+		"unused":        {level: protocol.NetSurveys - 1, role: SwarmWorker},
+		"in use":        {level: protocol.NetSurveys - 1, role: SwarmWorker, stopped: []StoppedContainer{{Name: "db", Network: "shop"}}, keeps: true},
+		"no Swarm":      {level: protocol.NetSurveys - 1, keeps: true},
+		"local network": {level: protocol.NetSurveys, role: SwarmWorker, keeps: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTwoHosts(t, func(t *testing.T, worker, manager *testHost) {
+				worker.runtime.with(func() { worker.runtime.role, worker.runtime.inventory.Stopped = test.role, test.stopped })
+				must(t, worker.create("shop"))
+				nodetest.Settle(time.Second)
+				manager.kill()
+				record := manager.record()
+				record.Level, record.Problems = test.level, []string{"network shop: the docker network shop was not created by meshkv; remove its containers"}
+				ks, err := manager.Node.Keyspace(t.Context(), HostsKeyspace)
+				must(t, err)
+				must(t, putJSON(t.Context(), ks, hostPrefix+record.Name, record, nil))
+				nodetest.Settle(time.Second)
+				if exists, _ := worker.runtime.Inspect(t.Context(), Host{}, Segment{Name: "shop"}); exists != test.keeps {
+					t.Errorf("the worker has the network: %v, want %v", exists, test.keeps)
+				}
+			})
+		})
+	}
+}
