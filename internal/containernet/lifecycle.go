@@ -155,22 +155,17 @@ func (f findings) obstacles(strict bool) (obstacles []string) {
 }
 
 // selectRange returns a range that suits all hosts. If there is none, and strict is false, it accepts
-// one that conflicts only on hosts with a firm use in it. Such a host rejects the range by itself, and retries.
+// one that conflicts only within routes of the hosts' main tables. A host rejects the range while it has such a route.
 func (f findings) selectRange(candidates []netip.Prefix, hosts []Host, strict bool) (netip.Prefix, error) {
 	chosen, conflict := chooseRange(candidates, hosts, f.uses())
 	if conflict == nil || strict {
 		return chosen, conflict
 	}
-	for _, r := range candidates {
-		rest := f
-		rest.answers = slices.DeleteFunc(slices.Clone(f.answers), func(a answer) bool {
-			return slices.ContainsFunc(a.Uses, func(u Use) bool { return u.Firm && u.Prefix.Overlaps(r) })
-		})
-		if _, err := chooseRange([]netip.Prefix{r}, hosts, rest.uses()); err == nil {
-			return r, nil
-		}
+	f.answers = slices.Clone(f.answers)
+	for i, a := range f.answers {
+		f.answers[i].Uses = outsideMainRoutes(a.Uses)
 	}
-	return netip.Prefix{}, conflict
+	return chooseRange(candidates, hosts, f.uses())
 }
 
 // lacksManager reports whether a worker of a Swarm has answered, but no manager.

@@ -136,7 +136,7 @@ func TestHostRetriesAFailedCreation(t *testing.T) {
 			return func() { h.runtime.with(func() { h.runtime.down = false }) }
 		},
 		"the LAN": func(h *testHost) func() {
-			lan := Use{Prefix: netip.MustParsePrefix("10.48.0.0/24"), What: "the LAN", Firm: true}
+			lan := Use{Prefix: netip.MustParsePrefix("10.48.0.0/24"), What: "the LAN", Firm: true, MainRoute: true}
 			h.kernel.with(func() { h.kernel.uses = []Use{lan, useOf("10.48.0.7/32")} })
 			return func() { h.kernel.with(func() { h.kernel.uses = nil }) }
 		},
@@ -356,4 +356,15 @@ func TestWorkerYieldsToAnOlderManager(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestConnectionOfAContainerPreventsTheRange(t *testing.T) {
+	database := Use{Prefix: netip.MustParsePrefix("10.50.0.7/32"), What: "the database", Firm: true}
+	lan := Use{Prefix: netip.MustParsePrefix("10.52.0.0/24"), What: "the LAN", Firm: true, MainRoute: true}
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		for _, uses := range [][]Use{{database}, {lan, database}} {
+			b.kernel.with(func() { b.kernel.uses = uses })
+			a.expectRefusal(Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}, CreateOptions{}, database.What)
+		}
+	})
 }

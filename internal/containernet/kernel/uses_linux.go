@@ -53,11 +53,12 @@ func foreignRoutes(keep func(netlink.Route) bool) (uses []containernet.Use, err 
 		if dst.Bits() <= 1 || deleted || isOwnDevice(device) || isOwnBarrier(r) || !keep(r) {
 			continue
 		}
-		u := containernet.Use{Prefix: dst, What: "the route to " + dst.String(), Firm: r.Table == unix.RT_TABLE_MAIN}
+		inMain := r.Table == unix.RT_TABLE_MAIN
+		u := containernet.Use{Prefix: dst, What: "the route to " + dst.String(), Firm: inMain, MainRoute: inMain}
 		if device != "" {
 			u.What += " on " + device
 		}
-		if !u.Firm {
+		if !inMain {
 			u.What += fmt.Sprint(" in table ", r.Table)
 		}
 		uses = append(uses, u)
