@@ -103,8 +103,9 @@ type daemon struct {
 	quarantine *quarantine // that of askers
 
 	// syncNetworks owns these.
-	ownNetworks     []OwnNetwork    // present and removed
-	reconnectFailed map[string]bool // the networks whose failure is logged
+	ownNetworks     []OwnNetwork              // present and removed
+	reconnectFailed map[string]bool           // the networks whose failure is logged
+	unknownLogged   map[StoppedContainer]bool // see warnIfUnknown
 
 	rosterMu     sync.Mutex  // protects the fields below; acquired before mu
 	hosts        *client.Map // nil until its first snapshot is complete
@@ -142,7 +143,7 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	defer unlock()
-	d := &daemon{Options: o, problems: map[string]string{}, reconnectFailed: map[string]bool{}, create: make(chan chan error)}
+	d := &daemon{Options: o, problems: map[string]string{}, reconnectFailed: map[string]bool{}, unknownLogged: map[StoppedContainer]bool{}, create: make(chan chan error)}
 	for _, wake := range []*chan struct{}{
 		&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving, &d.binding, &d.isolation, &d.networks, &d.containerRoutes,
 		&d.kernelEvents, &d.repairRules, &d.repairTunnel,

@@ -80,8 +80,9 @@ func Leave(ctx context.Context, o Options) (nodeName string, err error) {
 			return "", err
 		}
 	}
+	// ownNetworksFile stays, so that stopped containers are reconnected if the host joins again.
 	// If the process dies between these steps, the daemon only reclaims the subnet.
-	for _, name := range []string{rosterFile, publishedFile, ownNamesFile, ownNetworksFile, keyFile, leavingFile, stateFile} {
+	for _, name := range []string{rosterFile, publishedFile, ownNamesFile, keyFile, leavingFile, stateFile} {
 		if err := os.RemoveAll(filepath.Join(o.Dir, name)); err != nil {
 			return "", err
 		}

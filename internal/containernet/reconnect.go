@@ -76,6 +76,8 @@ func (d *daemon) reconnectStranded(ctx context.Context, s Segment, v Inventory) 
 		i := slices.IndexFunc(d.ownNetworks, func(n OwnNetwork) bool { return n.neededBy(c) && !slices.Contains(v.Own, n) })
 		if i >= 0 {
 			err = errors.Join(err, d.reconnect(ctx, c, d.ownNetworks[i].Subnet, s.Subnet))
+		} else {
+			d.warnIfUnknown(c)
 		}
 	}
 	if err == nil {
@@ -84,6 +86,17 @@ func (d *daemon) reconnectStranded(ctx context.Context, s Segment, v Inventory) 
 		d.reconnectFailed[s.Name] = true
 		d.Logger.Warn("cannot reconnect stopped containers; recreate them", "network", s.Name, "err", err)
 	}
+}
+
+// warnIfUnknown logs once that c needs a network that the daemon has never seen. That may have been
+// the user's, or one of version 0.5, which stored no IDs.
+func (d *daemon) warnIfUnknown(c StoppedContainer) {
+	if c.NetworkID == "" || c.OnSwarm || d.unknownLogged[c] || slices.ContainsFunc(d.ownNetworks, func(n OwnNetwork) bool { return n.neededBy(c) }) {
+		return
+	}
+	d.unknownLogged[c] = true
+	d.Logger.Warn("a stopped container needs a removed network that may not have been meshkv's; recreate the container, or connect it with its former --alias and --ip",
+		"name", c.Name, "command", "docker network connect "+c.Network+" "+c.Name)
 }
 
 // reconnect moves c from a removed network to its successor. A fixed address keeps its offset in the subnet.

@@ -1,7 +1,9 @@
 package containernet
 
 import (
+	"log/slog"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -68,6 +70,31 @@ func TestFixedAddressPreventsAnAutomaticMove(t *testing.T) {
 		must(t, putJSON(t.Context(), ks, shop.key(), shop, nil))
 		if c := db(); c != before || !h.segments()[0].Subnet.Contains(c.FixedAddr) {
 			t.Errorf("got %+v on %+v, want no change", c, h.segments())
+		}
+	})
+}
+
+func TestReconnectAfterLeaveAndJoin(t *testing.T) {
+	withStoppedContainers(t, func(t *testing.T, h *testHost, db func() StoppedContainer) {
+		must(t, h.leave())
+		h.kill()
+		h.join()
+		if c := db(); c.NetworkID != "" {
+			t.Errorf("got %+v, want it reconnected", c)
+		}
+	})
+}
+
+func TestUnknownNetworkIsLoggedOnce(t *testing.T) {
+	withStoppedContainers(t, func(t *testing.T, h *testHost, _ func() StoppedContainer) {
+		h.kill()
+		var log strings.Builder
+		h.options.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		h.runDaemon()
+		nodetest.Settle(3 * runtimeInterval)
+		h.kill()
+		if got := log.String(); strings.Count(got, "docker network connect") != 1 || !strings.Contains(got, "connect shop old") {
+			t.Errorf("want one command, for the container old, in:\n%s", got)
 		}
 	})
 }
