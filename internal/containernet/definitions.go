@@ -24,6 +24,9 @@ const (
 	// internalSuffix follows the name in the key of an internal network. Version 0.5 ignores such a
 	// key, so it can neither overwrite the definition nor create an ordinary network from it.
 	internalSuffix = ".internal"
+	// internalMarker is the value under the ordinary key of an internal network. It is no valid definition.
+	// The network exists only while that key does, because "net rm" of version 0.5 deletes no other.
+	internalMarker = `{"internal":true}`
 
 	// AwaitHosts waits ownTimeout for the host of the agent, and peerTimeout for the others.
 	ownTimeout, peerTimeout = 20 * time.Second, 3 * time.Second
@@ -46,16 +49,18 @@ func (d Definition) key() string {
 }
 
 // decodeDefinitions returns the valid definitions, sorted by name. If a name has both an internal and
-// an ordinary definition, the internal one wins.
+// an ordinary definition, the internal one wins. See also internalMarker.
 func decodeDefinitions(entries iter.Seq[client.Entry]) []Definition {
-	byName := map[string]Definition{}
+	byName, keys := map[string]Definition{}, map[string]bool{}
 	for e := range entries {
+		keys[e.Key] = true
 		var d Definition
 		valid := json.Unmarshal(e.Value, &d) == nil && e.Key == d.key() && CheckName(d.Name) == nil && d.Range.IsValid()
 		if valid && !byName[d.Name].Internal {
 			byName[d.Name] = d
 		}
 	}
+	maps.DeleteFunc(byName, func(name string, _ Definition) bool { return !keys[definitionPrefix+name] })
 	return slices.SortedFunc(maps.Values(byName), func(a, b Definition) int { return strings.Compare(a.Name, b.Name) })
 }
 

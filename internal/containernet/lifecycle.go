@@ -3,6 +3,7 @@ package containernet
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -69,6 +70,13 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	if exists || err != nil {
 		return nil, err
 	}
+	ks, err := c.Keyspace(ctx, HostsKeyspace)
+	if err != nil {
+		return nil, err
+	}
+	if err := finishRemoval(ctx, ks, d.Name); err != nil {
+		return nil, err
+	}
 	q := question{Network: d.Name}
 	switch {
 	case inUse.IsValid():
@@ -97,11 +105,33 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 			return nil, NotCreatedError{err, f.status(d)}
 		}
 	}
-	ks, err := c.Keyspace(ctx, HostsKeyspace)
-	if err == nil {
-		err = putJSON(ctx, ks, d.key(), d, &client.PutOptions{Durable: true})
+	return f.creationNotes(q, d.Range), putDefinition(ctx, ks, d)
+}
+
+// putDefinition stores d. It writes the marker first, so that finishRemoval leaves a concurrent creation alone.
+func putDefinition(ctx context.Context, ks client.Keyspace, d Definition) error {
+	o := &client.PutOptions{Durable: true}
+	if d.Internal {
+		if _, err := ks.Put(ctx, definitionPrefix+d.Name, []byte(internalMarker), o); err != nil {
+			return err
+		}
 	}
-	return f.creationNotes(q, d.Range), err
+	return putJSON(ctx, ks, d.key(), d, o)
+}
+
+// finishRemoval deletes an internal definition without a marker, which a new network with that name would revive.
+func finishRemoval(ctx context.Context, ks client.Keyspace, name string) error {
+	key := Definition{Name: name, Internal: true}.key()
+	if _, err := ks.Get(ctx, key, nil); errors.Is(err, client.ErrNotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	_, err := ks.Get(ctx, definitionPrefix+name, nil)
+	if errors.Is(err, client.ErrNotFound) {
+		_, err = ks.Delete(ctx, key, &client.DeleteOptions{Durable: true})
+	}
+	return err
 }
 
 func compareDefinition(ctx context.Context, c client.Cluster, d Definition) (hosts []Host, inUse netip.Prefix, exists bool, err error) {
@@ -249,7 +279,7 @@ func noteStopped(ctx context.Context, c client.Cluster, network string) (notes [
 	return notes, err
 }
 
-// deleteDefinition first deletes the ordinary definition that an internal one may hide, so that an
+// deleteDefinition first deletes the marker, or the ordinary definition that an internal one may hide, so that an
 // interruption cannot open the network.
 func deleteDefinition(ctx context.Context, c client.Cluster, d Definition) error {
 	ks, err := c.Keyspace(ctx, HostsKeyspace)

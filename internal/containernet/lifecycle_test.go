@@ -368,3 +368,18 @@ func TestConnectionOfAContainerPreventsTheRange(t *testing.T) {
 		}
 	})
 }
+
+func TestOlderClientRemovesAnInternalNetwork(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		_, err := a.createAndWait(Definition{Name: "back", Internal: true}, CreateOptions{})
+		must(t, err)
+		ks, err := a.Node.Keyspace(t.Context(), HostsKeyspace)
+		must(t, err)
+		_, err = ks.Delete(t.Context(), "network/named/back", nil) // "net rm" of version 0.5
+		must(t, err)
+		awaitNetworks(t, []*testHost{a, b})
+		if n, err := b.createAndWait(Definition{Name: "back"}, CreateOptions{}); n.Internal || n.ReadyHosts() != 2 {
+			t.Errorf("got %+v (%v), want an ordinary network", n, err)
+		}
+	})
+}
