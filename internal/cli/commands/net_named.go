@@ -117,7 +117,8 @@ func (a *app) reportNetwork(n containernet.NetworkStatus) error {
 	if err := a.printDone(n, name, text); err != nil || len(failed) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w: the network cannot be created on %s, for the reason above; 'meshkv net run' retries until that is fixed, or until you run 'meshkv net rm %s'. With --strict, 'meshkv net create' first checks every host", client.ErrConflict, strings.Join(failed, ", "), name)
+	return fmt.Errorf("%w: the network cannot be created on %s, for the reason above; 'meshkv net run' retries until that is fixed, or until you run 'meshkv net rm %s'. "+
+		"Note: the network's definition stays; 'meshkv net create --strict' creates nothing unless every host passes its checks", client.ErrConflict, strings.Join(failed, ", "), name)
 }
 
 func (a *app) netListCommand() *cobra.Command {
