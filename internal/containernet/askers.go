@@ -37,7 +37,7 @@ type Askers struct {
 	updated    chan struct{}               // closed and replaced by each listing
 	deadlines  map[netip.Addr]time.Time    // of the addresses that have asked since the last event
 	inside     map[netip.Addr][]netip.Addr // the values of Attachment.Addr, by each address in Attachment.Others
-	internal   []netip.Prefix              // see Runtime.InternalSubnets; never modified
+	internal   []netip.Prefix              // see Runtime.InternalSubnets; nil until they are known
 }
 
 func newAskers(self func() Host) *Askers {
@@ -101,28 +101,26 @@ func (a *Askers) canonical(addr netip.Addr) netip.Addr {
 func (a *Askers) setInternalSubnets(subnets []netip.Prefix) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.internal = subnets
+	a.internal = append([]netip.Prefix{}, subnets...)
 }
 
-func (a *Askers) internalSubnets() []netip.Prefix {
+// leadsOutside reports whether an address is known to be on none of the engine's internal networks.
+func (a *Askers) leadsOutside(addr netip.Addr) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.internal
+	return a.internal != nil && !slices.ContainsFunc(a.internal, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
 // hasOutlet reports whether the container with that address is on one of the engine's own networks that is not internal.
 func (a *Askers) hasOutlet(addr netip.Addr) bool {
-	internal := a.internalSubnets()
-	open := func(addr netip.Addr) bool {
-		return !slices.ContainsFunc(internal, func(p netip.Prefix) bool { return p.Contains(addr) })
-	}
-	if addr = a.canonical(addr); a.outside(addr) {
-		return open(addr)
-	}
 	a.mu.Lock()
-	defer a.mu.Unlock()
-	for other, own := range a.inside {
-		if slices.Contains(own, addr) && open(other) {
+	inside, known := a.inside, a.internal != nil
+	a.mu.Unlock()
+	if addr = a.canonical(addr); a.outside(addr) { // the engine's other containers need DNS even while its API is down
+		return !known || a.leadsOutside(addr)
+	}
+	for other, own := range inside {
+		if slices.Contains(own, addr) && a.leadsOutside(other) {
 			return true
 		}
 	}

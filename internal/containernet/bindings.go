@@ -156,6 +156,9 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 	if err = cmp.Or(inventory.checkSwarm(s.Name, ""), err); err == nil {
 		err = d.yieldToSwarm(ctx, self, s, exists, inventory)
 	}
+	if problem := self.problemOf(internalTask); s.Internal && problem != "" {
+		err = cmp.Or(err, errors.New(problem))
+	}
 	if exists && err == nil {
 		d.reconnectStranded(ctx, s, inventory)
 	} else if err == nil {

@@ -56,6 +56,8 @@ type Bridge interface {
 	// Isolate installs or repairs the firewall and routing rules of h, including the redirection
 	// of DNS queries, and describes the changes that it made. It needs no tunnel.
 	Isolate(ctx context.Context, h Host) (changes []string, err error)
+	// CloseInternal keeps the internal networks of h closed even without the firewall. Only they depend on its success.
+	CloseInternal(h Host) (changed bool, err error)
 	// WatchKernel calls changed once it is watching, and whenever the work of Isolate or
 	// Kernel.Configure may need a repair, until ctx is done.
 	WatchKernel(ctx context.Context, changed func()) error
@@ -79,7 +81,7 @@ type Bridge interface {
 func (d *daemon) followRuntime(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	listing, names := d.askers.listing, make(chan struct{}, 1)
+	listing, names, allNames := d.askers.listing, make(chan struct{}, 1), make(chan struct{}, 1)
 	ready := sync.OnceFunc(func() { d.Ready(d.self()) })
 	wg.Go(func() { // syncNetworks has a timeout for each network
 		repeat(ctx, d.networks, runtimeInterval, func(context.Context) error { return d.syncNetworks(ctx, ready) })
@@ -88,9 +90,11 @@ func (d *daemon) followRuntime(ctx context.Context) {
 	wg.Go(func() {
 		repeat(ctx, listing, runtimeInterval, func(ctx context.Context) error {
 			defer wait.Notify(names)
+			defer wait.Notify(allNames)
 			return d.listContainers(ctx)
 		})
 	})
+	wg.Go(func() { repeat(ctx, allNames, auditInterval, d.listNames) }) // stopped containers must not delay the running ones
 	published := make(chan struct{}, 1)
 	wg.Go(func() { d.endQuarantine(ctx, published) })
 	wg.Go(func() {
@@ -122,7 +126,7 @@ func (d *daemon) listContainers(ctx context.Context) error {
 	containers, err := runningContainers(ctx, d.Options, d.self())
 	answered := err == nil
 	if answered {
-		err = errors.Join(d.listInternalSubnets(ctx), d.listNames(ctx))
+		err = d.listInternalSubnets(ctx)
 	}
 	d.report(ctx, "containers", err)
 	// A container on several networks must have the routes of each before it uses a name, or has one.
@@ -197,7 +201,7 @@ func (d *daemon) routeContainers(ctx context.Context) error {
 func (d *daemon) routeAttached(ctx context.Context) error {
 	self := d.self()
 	self.Containers, _ = d.askers.listed()
-	self.InternalSubnets = d.askers.internalSubnets()
+	self.LeadsOutside = d.askers.leadsOutside
 	attached, _, err := d.Bridge.Attachments(self) // "net status" names a container that remains misrouted
 	for _, a := range attached {
 		if !a.Misrouted && !a.WrongExit {

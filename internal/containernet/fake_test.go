@@ -145,6 +145,7 @@ type fakeRuntime struct {
 	role        SwarmRole
 	repairs     int // calls of Isolate
 	quarantined []netip.Addr
+	closeErr    error // of CloseInternal
 	names       NetworkNames
 }
 
@@ -207,6 +208,11 @@ func (r *fakeRuntime) Remove(_ context.Context, name string) error {
 		r.inventory.Own = slices.DeleteFunc(slices.Clone(r.inventory.Own), func(n OwnNetwork) bool { return n.Name == name })
 	})
 	return nil
+}
+
+func (r *fakeRuntime) CloseInternal(Host) (changed bool, err error) {
+	r.with(func() { err = r.closeErr })
+	return false, err
 }
 
 func (r *fakeRuntime) Names(context.Context, []string) (names NetworkNames, err error) {

@@ -59,11 +59,14 @@ type Host struct {
 
 	// These are not announced, and State stores only BlockHistory and Policy.
 
-	BlockHistory    BlockHistory   `json:"-"`
-	Policy          Policy         `json:"-"`
-	Containers      []Container    `json:"-"` // for Bridge.Attachments and Bridge.AddRoutes
-	InternalSubnets []netip.Prefix `json:"-"` // likewise; see Runtime.InternalSubnets
-	Quarantined     []netip.Addr   `json:"-"` // accept no connections from other hosts; see quarantine
+	BlockHistory BlockHistory `json:"-"`
+	Policy       Policy       `json:"-"`
+	Containers   []Container  `json:"-"` // for Bridge.Attachments and Bridge.AddRoutes
+	Quarantined  []netip.Addr `json:"-"` // accept no connections from other hosts; see quarantine
+
+	// LeadsOutside reports whether an address on one of the engine's own networks can reach the outside. If
+	// it is nil, Bridge.Attachments does not check for Attachment.WrongExit.
+	LeadsOutside func(netip.Addr) bool `json:"-"`
 
 	bindsPort53 bool   // see Bridge.AllowsOnlyPort53
 	admitted    []Host // the hosts that the roster admits; never modified

@@ -227,8 +227,11 @@ func TestInternalNetworksOfTheEngine(t *testing.T) {
 	c.askers.self = func() Host { return h }
 	c.register()
 	closed, open := netip.MustParseAddr("172.18.0.2"), netip.MustParseAddr("172.17.0.2")
-	c.askers.setInternalSubnets([]netip.Prefix{netip.MustParsePrefix("172.18.0.0/16")})
 	c.askers.noteAttached([]Attachment{{Addr: shop(2), Others: []netip.Addr{closed}}, {Addr: shop(3), Others: []netip.Addr{open}}})
+	if !c.exclusive("example.com", shop(2)) {
+		t.Error("a query is forwarded before the engine has listed its networks")
+	}
+	c.askers.setInternalSubnets([]netip.Prefix{netip.MustParsePrefix("172.18.0.0/16")})
 	for from, want := range map[netip.Addr]bool{shop(2): false, closed: false, closed.Next(): false, shop(3): true, open: true, open.Next(): true} {
 		if forwarded := !c.exclusive("example.com", from); forwarded != want {
 			t.Errorf("a query from %v is forwarded: %v, want %v", from, forwarded, want)

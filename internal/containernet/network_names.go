@@ -61,6 +61,10 @@ func (d *daemon) currentNames() NetworkNames {
 
 // listNames reads the names from the runtime, and announces them if they have changed.
 func (d *daemon) listNames(ctx context.Context) (err error) {
+	if _, answered := d.askers.listed(); !answered { // listContainers reports that, and wakes this task again
+		return nil
+	}
+	defer func() { d.report(ctx, "container names", err) }()
 	var networks []string
 	for _, b := range d.self().Named.Networks {
 		networks = append(networks, b.Name)

@@ -2,8 +2,10 @@ package containernet
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -19,6 +21,9 @@ const (
 	// Events cause repairBurst repairs at once, and then one per repairInterval.
 	repairBurst = 16
 )
+
+// internalTask is the task under which a host reports that Bridge.CloseInternal fails.
+const internalTask = "internal networks"
 
 // followKernel wakes the tasks that repair the kernel when that has changed, until ctx is done.
 func (d *daemon) followKernel(ctx context.Context) {
@@ -97,6 +102,15 @@ func (d *daemon) maintainIsolation(ctx context.Context, installed chan<- struct{
 
 func (d *daemon) isolate(ctx context.Context, self Host, segments []Segment) error {
 	changes, err := d.Bridge.Isolate(ctx, self)
+	closed, closeErr := d.Bridge.CloseInternal(self)
+	if closed && closeErr == nil {
+		changes = append(changes, "close the internal networks")
+	}
+	d.report(ctx, internalTask, closeErr)
+	if closeErr != nil {
+		segments = slices.DeleteFunc(slices.Clone(segments), func(s Segment) bool { return s.Internal })
+		wait.Notify(d.networks) // which reports the problem for each internal network
+	}
 	if len(changes) > 0 {
 		d.Logger.Info("configured the kernel", "changes", strings.Join(changes, ", "))
 	}
@@ -106,5 +120,5 @@ func (d *daemon) isolate(ctx context.Context, self Host, segments []Segment) err
 		wait.Notify(d.networks)
 		wait.Notify(d.containerRoutes)
 	}
-	return err
+	return errors.Join(err, closeErr)
 }

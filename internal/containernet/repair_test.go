@@ -1,6 +1,7 @@
 package containernet
 
 import (
+	"errors"
 	"net/netip"
 	"slices"
 	"testing"
@@ -54,5 +55,22 @@ func TestSwappedAddressesAreQuarantined(t *testing.T) {
 		b.run()
 		a.awaitName("site", site.Addr)
 		expect()
+	})
+}
+
+func TestOrdinaryNetworksNeedNoXFRM(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		h := newHosts(t, c, nodetest.Shape{Servers: 1})[0]
+		h.join()
+		awaitAgreement(t, h)
+		h.runtime.with(func() { h.runtime.closeErr = errors.ErrUnsupported })
+		_, _ = h.createAndWait(Definition{Name: "back", Internal: true}, CreateOptions{}) // the runtime's networks show the result
+		must(t, h.create("shop"))
+		nodetest.Settle(2 * repairInterval)
+		h.runtime.with(func() {
+			if got := h.runtime.networks; got["back"].IsValid() || !got["shop"].IsValid() {
+				t.Errorf("the runtime has %v, want only shop", got)
+			}
+		})
 	})
 }

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -31,34 +30,33 @@ func (e *engine) Names(ctx context.Context, networks []string) (containernet.Net
 		if !slices.ContainsFunc(networks, func(n string) bool { _, joined := l.NetworkSettings.Networks[n]; return joined }) {
 			continue
 		}
-		names, ok := previous[l.revision()]
-		if !ok {
-			if names, err = e.namesOf(ctx, l); err != nil {
-				maps.Copy(cache, previous) // the next call continues here
-				break
-			}
+		if names, ok := previous[l.revision()]; ok {
+			cache[l.revision()] = names
+		} else if names, err := e.namesOf(ctx, l); err == nil { // a damaged container keeps only its name
+			cache[l.revision()] = names
 		}
-		cache[l.revision()] = names
 		for _, network := range networks {
-			all[network] = append(all[network], names[network]...)
+			if _, joined := l.NetworkSettings.Networks[network]; joined {
+				all[network] = append(append(all[network], l.name()), cache[l.revision()][network]...)
+			}
 		}
 	}
 	e.names.Store(cache)
-	return all, err
+	return all, ctx.Err()
 }
 
-// namesOf returns the names of one container on each of its networks.
+// namesOf returns the aliases and the host name of one container on each of its networks.
 func (e *engine) namesOf(ctx context.Context, l listedContainer) (containernet.NetworkNames, error) {
 	var details struct {
 		Config          struct{ Hostname string }
 		NetworkSettings networkSettings
 	}
-	if err := e.call(ctx, "GET", "/containers/"+l.ID+"/json", nil, &details); err != nil && !errors.Is(err, errNotFound) {
+	if err := e.call(ctx, "GET", "/containers/"+l.ID+"/json", nil, &details); err != nil {
 		return nil, err
 	}
 	names := containernet.NetworkNames{}
 	for network, endpoint := range details.NetworkSettings.Networks {
-		names[network] = append(endpoint.Aliases, l.name(), details.Config.Hostname)
+		names[network] = append(endpoint.Aliases, details.Config.Hostname)
 	}
 	return names, nil
 }

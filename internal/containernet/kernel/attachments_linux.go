@@ -61,6 +61,7 @@ func (linux) Attachments(h containernet.Host) (attached []containernet.Attachmen
 	if err != nil {
 		return nil, false, err
 	}
+	var ports portFinder
 	complete = true
 	for _, pattern := range namespacePatterns {
 		if len(missing) == 0 {
@@ -69,7 +70,7 @@ func (linux) Attachments(h containernet.Host) (attached []containernet.Attachmen
 		paths, _ := filepath.Glob(pattern) // the patterns are valid
 		for _, path := range paths {
 			if id := namespaceID(path); missing[id] > 0 {
-				if legs, exits, err := examineNamespace(h, segments, hostAddrs, path); err == nil {
+				if legs, exits, err := examineNamespace(h, segments, hostAddrs, &ports, path); err == nil {
 					for _, l := range legs {
 						attached = append(attached, containernet.Attachment{
 							Addr: l.addr, Netns: path, Misrouted: len(l.missing) > 0, WrongExit: len(exits.repairs) > 0, Others: exits.others,
@@ -82,7 +83,7 @@ func (linux) Attachments(h containernet.Host) (attached []containernet.Attachmen
 		}
 	}
 	slices.SortFunc(attached, func(a, b containernet.Attachment) int { return a.Addr.Compare(b.Addr) })
-	return attached, complete && len(missing) == 0, nil
+	return attached, complete && len(missing) == 0, ports.err
 }
 
 // namespaceID returns this host's ID for the namespace at path, or -1.
@@ -108,24 +109,25 @@ type leg struct {
 
 // examineNamespace returns at least one leg. If the namespace lacks a route to the name server,
 // that is the last missing route of the last leg.
-func examineNamespace(h containernet.Host, segments []containernet.Segment, hostAddrs []netlink.Addr, path string) (legs []leg, exits exitPlan, err error) {
+func examineNamespace(h containernet.Host, segments []containernet.Segment, hostAddrs []netlink.Addr, ports *portFinder, path string) (legs []leg, exits exitPlan, err error) {
 	var addrs []netlink.Addr
 	var found []exit
 	err = inNamespace(path, func() (err error) {
 		addrs, err = listAddrs()
-		found = findExits(h, segments, hostAddrs, addrs)
+		if h.LeadsOutside != nil {
+			found = findExits(h, segments, hostAddrs, addrs)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, exits, err
 	}
-	published, err := findPublished(h, found)
-	if err != nil {
-		return nil, exits, err
-	}
+	published := ports.find(h, found)
 	err = inNamespace(path, func() (err error) {
-		if exits, err = planExits(found, published); err != nil {
-			return err
+		if h.LeadsOutside != nil {
+			if exits, err = planExits(found, published); err != nil {
+				return err
+			}
 		}
 		linkTo := func(addr netip.Addr) int {
 			routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: exits.movesDefault})
@@ -172,9 +174,10 @@ func (linux) AddRoutes(h containernet.Host, a containernet.Attachment) error {
 	if err != nil {
 		return err
 	}
+	var ports portFinder
 	const maxSteps = 3 // restore, move or rank the default routes, twice, and add the rules that depend on them
 	for range maxSteps {
-		legs, exits, err := examineNamespace(h, h.Segments(), hostAddrs, a.Netns)
+		legs, exits, err := examineNamespace(h, h.Segments(), hostAddrs, &ports, a.Netns)
 		if err == nil {
 			err = inNamespace(a.Netns, func() error { return repairRoutes(legs, exits) })
 		}
@@ -185,7 +188,7 @@ func (linux) AddRoutes(h containernet.Host, a containernet.Attachment) error {
 			break
 		}
 	}
-	return nil
+	return ports.err
 }
 
 // repairRoutes adds the route to the name server after those to the networks, so a container that has resolved a name can reach it.

@@ -62,7 +62,7 @@ func findExits(h containernet.Host, segments []containernet.Segment, hostAddrs, 
 		if link, err := netlink.LinkByIndex(a.LinkIndex); err != nil || link.Type() != "veth" || link.Attrs().Flags&net.FlagUp == 0 {
 			continue
 		}
-		e := exit{addr: prefix.Addr(), gateway: addrOf(hostAddrs[i].IP), link: a.LinkIndex, internal: slices.Contains(h.InternalSubnets, prefix.Masked())}
+		e := exit{addr: prefix.Addr(), gateway: addrOf(hostAddrs[i].IP), link: a.LinkIndex, internal: !h.LeadsOutside(prefix.Addr())}
 		if at := slices.IndexFunc(segments, func(s containernet.Segment) bool { return s.Subnet.Contains(e.addr) }); at >= 0 {
 			e.own, e.internal = true, segments[at].Internal
 		}

@@ -28,17 +28,22 @@ func (b egressBlock) netlink() *netlink.XfrmPolicy {
 	}
 }
 
-// egressBlocks confines the internal networks of h to the second range, in which the routing rules apply.
+// egressBlocks confines the internal networks of h to the allocated blocks, in which the routing rules apply.
 func egressBlocks(h containernet.Host) (blocks []egressBlock) {
 	for _, s := range h.NamedSegments() {
 		if !s.Internal {
 			continue
 		}
-		for _, outside := range containernet.Subtract(netip.PrefixFrom(netip.IPv4Unspecified(), 0), []netip.Prefix{h.Named.Range}) {
+		for _, outside := range containernet.Subtract(netip.PrefixFrom(netip.IPv4Unspecified(), 0), h.Blocks()) {
 			blocks = append(blocks, egressBlock{s.Subnet, outside})
 		}
 	}
 	return blocks
+}
+
+// CloseInternal implements containernet.Bridge.
+func (linux) CloseInternal(h containernet.Host) (changed bool, err error) {
+	return installEgressBlocks(egressBlocks(h))
 }
 
 // installEgressBlocks adds the missing blocks, and deletes the obsolete ones.

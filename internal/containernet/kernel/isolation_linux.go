@@ -54,7 +54,6 @@ func (s *steps) guard(ctx context.Context, h containernet.Host) {
 	guarded, err := guardedRanges(h)
 	s.note("list the routes")(false, err)
 	s.note("install the routing rules")(configurePolicy(h, guarded))
-	s.note("close the internal networks")(installEgressBlocks(egressBlocks(h)))
 	s.note("install the raw rules")(edit(rawTable(h), ctx, chain.repairs))
 	s.note("install the mangle rules")(edit(isolationTable(h, guarded), ctx, chain.repairs, markPublished.appendIf(named)))
 	for _, t := range tablesFor(h) {
@@ -63,9 +62,10 @@ func (s *steps) guard(ctx context.Context, h containernet.Host) {
 }
 
 // Guard implements System.
-func (linux) Guard(ctx context.Context, h containernet.Host) (changes []string, err error) {
+func (k linux) Guard(ctx context.Context, h containernet.Host) (changes []string, err error) {
 	var s steps
 	s.guard(ctx, h)
+	s.note("close the internal networks")(k.CloseInternal(h))
 	s.note("redirect DNS")(dnsTable(h, nil).edit(ctx, chain.repairs)) // or queries would follow the default route
 	return s.changes, errors.Join(s.errs...)
 }

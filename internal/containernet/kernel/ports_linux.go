@@ -19,14 +19,25 @@ type publishedPorts map[netip.Addr][]containernet.Port
 // portMapping matches the protocol and the destination in a rule of the CNI plugin portmap.
 var portMapping = regexp.MustCompile(`-p (\w+) .*-j DNAT --to-destination (\S+)`)
 
-// findPublished returns the ports of the container that has these exits. It must run in the host's namespace.
-func findPublished(h containernet.Host, exits []exit) (publishedPorts, error) {
+// A portFinder finds the published ports during one pass over the containers.
+type portFinder struct {
+	nat string // the listing of that table; empty until it is needed
+	err error  // of the listing; the ports are then unknown
+}
+
+// find returns the ports of the container that has these exits. It must run in the host's namespace.
+func (f *portFinder) find(h containernet.Host, exits []exit) publishedPorts {
 	if len(exits) < 2 { // the replies need no rules
-		return nil, nil
+		return nil
 	}
 	if h.Runtime == containernet.CNI { // which keeps no record of the ports
-		nat, err := table{name: "nat"}.list(context.Background()) // run has a timeout
-		return mappedPorts(nat, exits), err
+		if f.nat == "" && f.err == nil {
+			f.nat, f.err = table{name: "nat"}.list(context.Background()) // run has a timeout
+		}
+		if f.err != nil {
+			return nil
+		}
+		return mappedPorts(f.nat, exits)
 	}
 	published := publishedPorts{}
 	for _, c := range h.Containers {
@@ -36,7 +47,7 @@ func findPublished(h containernet.Host, exits []exit) (publishedPorts, error) {
 			}
 		}
 	}
-	return published, nil
+	return published
 }
 
 // mappedPorts finds the published ports in a listing of the table nat.

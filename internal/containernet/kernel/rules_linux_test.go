@@ -133,3 +133,17 @@ func TestAllowsOnlyPort53(t *testing.T) {
 		}
 	}
 }
+
+// A route that --allow-route opens lies in the second range, but in no block.
+func TestInternalNetworkReachesOnlyBlocks(t *testing.T) {
+	h := containernet.Host{
+		Network: containernet.Network{Range: netip.MustParsePrefix("10.42.0.0/16"), SubnetBits: 24}, Subnet: netip.MustParsePrefix("10.42.0.0/24"),
+		Named:  containernet.Named{Range: netip.MustParsePrefix("10.48.0.0/13"), Networks: []containernet.Binding{{Name: "back"}}},
+		Policy: containernet.Policy{Internal: []string{"back"}},
+	}
+	for addr, want := range map[string]bool{"10.48.0.2": false, "10.50.0.7": true, "192.0.2.1": true} {
+		if got := slices.ContainsFunc(egressBlocks(h), func(b egressBlock) bool { return b.to.Contains(netip.MustParseAddr(addr)) }); got != want {
+			t.Errorf("%s is blocked: %v, want %v", addr, got, want)
+		}
+	}
+}
