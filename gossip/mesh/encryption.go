@@ -135,11 +135,9 @@ func (t *transport) receive(conn net.Conn, release func()) {
 	}
 	endTurn, ok := t.admitHandshake()
 	if !ok {
-		// Let the dialer time out. It would take a closed connection for a node without TLS.
-		t.count.inc(&t.count.StreamsOverLimit)
+		release()
 		timeout.Reset(2 * sniffTimeout)
-		_, _ = io.Copy(io.Discard, conn)
-		conn.Close()
+		t.ignore(conn)
 		return
 	}
 	c := &peerConn{TLS: nowait.Server(conn, first, t.security.Accept()), t: t, reverse: isReverseConn(conn)}
@@ -177,6 +175,16 @@ func (t *transport) admitHandshake() (endTurn func(), ok bool) {
 		return func() {}, true
 	}
 	return t.handshakes.Admit(t.ctx)
+}
+
+// ignore lets the dialer of conn time out and back off. It would take a closed connection for a node without TLS.
+func (t *transport) ignore(conn net.Conn) {
+	defer conn.Close()
+	t.count.inc(&t.count.StreamsOverLimit)
+	if release, ok := t.ignored.acquire(conn); ok {
+		defer release()
+		_, _ = io.Copy(io.Discard, conn)
+	}
 }
 
 // refuseRevoked answers the hello of a revoked node with a refusal that contains the

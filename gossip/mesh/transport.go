@@ -63,6 +63,7 @@ type transport struct {
 	onRevoked           func(conn net.Conn, name string)  // like onLink, for a stream from a revoked node
 	onForwardEnrollment func(conn net.Conn, known func()) // like onLink; see enrollment.go
 	enrolling           *connLimiter
+	ignored             *connLimiter                    // rejected handshakes whose connections are still open
 	forwarding          *connLimiter                    // enrollments that this node forwards
 	encryptedAddrs      atomic.Pointer[map[string]bool] // which member addresses accept encryption; used if this node also accepts plaintext
 
@@ -143,6 +144,7 @@ func newTransport(n Network, bind string, count *counters, dialTimeout time.Dura
 func (t *transport) secure(c *Config) {
 	t.security, t.permissive, t.onJoining = c.Security, c.Permissive, c.Joining
 	t.unidentified = newConnLimiter(maxSniffing, maxSniffing/4)
+	t.ignored = newConnLimiter(maxSniffing, maxSniffing)
 	t.enrolling = newConnLimiter(maxEnrollments, maxEnrollments/4)
 	t.forwarding = newConnLimiter(maxForwarded, maxForwardedPerSource)
 	t.peers = make(map[*peerConn]struct{})
