@@ -127,6 +127,8 @@ func (s *syncer) reload(ctx context.Context) error {
 			return err
 		}
 	}
-	s.note("record the reload", s.dir.MarkReloaded())
+	if s.Reload != nil || !s.Once { // otherwise a later sync may have the command
+		s.note("record the reload", s.dir.MarkReloaded())
+	}
 	return nil
 }

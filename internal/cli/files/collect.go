@@ -61,7 +61,8 @@ func (s *Store) collect(ctx context.Context, snap Snapshot, r plan.Retention, sp
 		}
 		// Another pusher may have written the chunk again since it was listed.
 		e, err := s.get(ctx, s.addr.chunkKey(h))
-		if err == nil && e.Modified.Equal(written) {
+		erasing := len(e.Value) == 0 && h != plan.Sum(nil) // see eraseLateWrites
+		if err == nil && e.Modified.Equal(written) && !erasing {
 			err = s.delete(ctx, s.addr.chunkKey(h))
 			freed.Bytes += int64(len(e.Value))
 		}

@@ -277,6 +277,10 @@ func TestRepeatedErasureFindsALateUpload(t *testing.T) {
 		o := PublishOptions{Wait: time.Minute, Progress: func(string) {}}
 		_, err := store.Erase(t.Context(), eraser, ".env", o)
 		wantError(t, err, "only partly erased")
+		nodetest.Settle(11 * time.Minute) // beyond the grace period of chunks
+		_, err = store.Prune(t.Context(), 1)
+		must(t, err)
+		must(t, store.put(t.Context(), unrelated, []byte("upload"), nil))
 		erased, err := store.Erase(t.Context(), eraser, ".env", o)
 		must(t, err)
 		if len(erased.Keys) != 1 || erased.Keys[0] != key {

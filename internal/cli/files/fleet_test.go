@@ -178,26 +178,29 @@ func (h *host) start() {
 	go func() {
 		defer close(exited)
 		defer cancel()
-		err := Sync(ctx, SyncOptions{
-			Source: site, Dir: h.dir, Check: h.check, Reload: h.reload, Metrics: &h.metrics,
-			Logger: slog.New(slog.NewTextHandler(h.f.t.Output(), nil)).With("host", h.Name()),
-			Dial: func(ctx context.Context) (Node, error) {
-				c, err := h.f.dial(ctx, h.Machine, h.f.syncToken)
-				if err != nil {
-					return nil, err
-				}
-				return c, nil
-			},
-			Disk: livedir.Options{Copy: h.copies, StateDir: h.stateDir, BeforeStep: func() {
-				if h.onStep(); h.crashIn.Add(-1) == 0 {
-					runtime.Goexit()
-				}
-			}},
-		})
-		if err != nil {
+		if err := Sync(ctx, h.syncOptions()); err != nil {
 			h.f.t.Error(err)
 		}
 	}()
+}
+
+func (h *host) syncOptions() SyncOptions {
+	return SyncOptions{
+		Source: site, Dir: h.dir, Check: h.check, Reload: h.reload, Metrics: &h.metrics,
+		Logger: slog.New(slog.NewTextHandler(h.f.t.Output(), nil)).With("host", h.Name()),
+		Dial: func(ctx context.Context) (Node, error) {
+			c, err := h.f.dial(ctx, h.Machine, h.f.syncToken)
+			if err != nil {
+				return nil, err
+			}
+			return c, nil
+		},
+		Disk: livedir.Options{Copy: h.copies, StateDir: h.stateDir, BeforeStep: func() {
+			if h.onStep(); h.crashIn.Add(-1) == 0 {
+				runtime.Goexit()
+			}
+		}},
+	}
 }
 
 func (h *host) check(ctx context.Context, dir string) error {

@@ -202,3 +202,19 @@ func TestPendingReloadOutlastsARestart(t *testing.T) {
 		f.await(v1, h)
 	})
 }
+
+func TestPendingReloadOutlastsARunWithoutTheCommand(t *testing.T) {
+	runFleet(t, 1, func(t *testing.T, f *fleet) {
+		f.copies = true
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.kill()
+		must(t, errors.Join(os.Remove(filepath.Join(h.dir, "a")), h.reload(t.Context(), h.dir)))
+		once := h.syncOptions()
+		once.Once, once.Reload, once.Disk.BeforeStep = true, nil, nil
+		must(t, Sync(t.Context(), once))
+		h.start()
+		f.await(v1, h)
+	})
+}
