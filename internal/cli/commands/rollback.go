@@ -51,7 +51,7 @@ func (a *app) rollbackCommand() *cobra.Command {
 			if to.Moment != nil {
 				return a.rollbackTo(cmd.Context(), transfer.UndoOptions{
 					Keyspace: args[0], Prefix: prefix, Since: *to.Moment,
-					Request: undo.Request{NXKeys: nxKeys}, DryRun: o.DryRun, RequireAll: requireAll,
+					Request: undo.Request{NXKeys: nxKeys, RequireAll: requireAll}, DryRun: o.DryRun,
 				}, yes)
 			}
 			res, err := a.transferClient().Rollback(cmd.Context(), args[0], a.input(args[1]), o)

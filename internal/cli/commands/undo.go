@@ -22,7 +22,7 @@ import (
 
 const nxKeysUsage = "also restore the missing keys that Redis's SET NX wrote with a TTL; if they are locks, their former owners get them back"
 
-const requireAllUsage = "change nothing, and exit with code 5, if a replica of an eventual keyspace is unreachable"
+const requireAllUsage = "stop with exit code 5 if a replica of an eventual keyspace is known to be unreachable"
 
 // maxDifferences is how many routine keys of each kind a plan lists, unless it is a dry run.
 const maxDifferences = 10
@@ -72,7 +72,7 @@ func (a *app) undoCommand() *cobra.Command {
 	f.BoolVar(&o.Request.NXKeys, "nx-keys", false, nxKeysUsage)
 	f.BoolVar(&o.Request.Merge, "merge", false, "also revert the changes of a counter that has been added to since, and keep those adds")
 	f.BoolVar(&o.Request.Late, "late", false, "also select the changes that arrived after --since, but were made before it by their node's clock")
-	f.BoolVar(&o.RequireAll, "require-all", false, requireAllUsage)
+	f.BoolVar(&o.Request.RequireAll, "require-all", false, requireAllUsage)
 	f.BoolVar(&o.DryRun, "dry-run", false, "only show the plan")
 	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys", "merge", "late", "require-all")
@@ -103,7 +103,7 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 	done, err := a.transferClient().Undo(ctx, o, func(p transfer.Plan) error {
 		defer func() { confirmed = time.Now() }()
 		planned = p
-		if o.RequireAll && len(p.Unreachable) > 0 {
+		if o.Request.RequireAll && len(p.Unreachable) > 0 {
 			return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("nothing was changed, because these replicas are unreachable: %s; repeat the command when they are back, or omit --require-all",
 				display.Printable(strings.Join(p.Unreachable, ", ")))}
 		}

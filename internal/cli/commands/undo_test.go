@@ -381,8 +381,15 @@ func TestRequireAllKeepsRepairsFromBothSides(t *testing.T) {
 		a.do("counter add ks/n 20", "counter reset ks/n")
 		pause()
 		undo, rollback := "undo ks --require-all --since "+then, "keyspace rollback ks --require-all --to "+then
-		bed.cutOff("a2", "a1")
-		nodetest.Settle(10 * time.Second)
+		asked := bed.at(a.m, strings.Fields(undo)...)
+		asked.app.interactive, asked.app.stdin = true, typedAnswer(func() string {
+			bed.cutOff("a2", "a1")
+			nodetest.Settle(10 * time.Second)
+			return "ks"
+		})
+		if r := asked.run(); r.code != codeUnavailable || !strings.Contains(r.stderr, "have become unreachable: a2") {
+			t.Errorf("after a partition during the prompt: got %+v", r)
+		}
 		a.expect(undo, codeUnavailable, "unreachable: a2")
 		b.expect(rollback, codeUnavailable, "unreachable: a1")
 		bed.cluster.Net.Heal()

@@ -150,7 +150,8 @@ type counterEdit struct {
 func (u *unit) restoreCounter(e *Edit, kept []*crdt.Cell, want Value, nowMs int64) bool {
 	_, baseline := partsOf(slices.Concat(kept, u.totals))
 	for _, c := range u.totals {
-		if restored := copyOf(c); !slices.ContainsFunc(kept, hasPath(c.Path)) && !isBelow(c, baseline) {
+		if !slices.ContainsFunc(kept, hasPath(c.Path)) && !isBelow(c, baseline) {
+			restored := copyOf(c)
 			e.Add, kept = append(e.Add, restored), append(kept, &restored)
 		}
 	}

@@ -132,7 +132,8 @@ func TestSidesRevertResetOfRestoredTotal(t *testing.T) {
 	a.do(Unselected, reset)
 	a.rollBack(1)
 	b.rollBack(1)
-	if a.receive(Unselected, b); a.number() != 2 {
+	a.receive(Unselected, b)
+	if a.number() != 2 {
 		t.Errorf("got %s", a)
 	}
 }
@@ -147,7 +148,8 @@ func TestMergePassesCorrectionThatChangedItsPath(t *testing.T) {
 	r.do(Unselected, increment(128))
 	oldest := len(r.steps) - 1
 	r.steps[oldest].Choice, r.steps[oldest-1].Choice, r.merge = Selected, Unselected, true
-	if p := r.undo(); r.number() != 130 {
+	p := r.undo()
+	if r.number() != 130 {
 		t.Errorf("got %s, skipped for %q", r, p.Skipped)
 	}
 }

@@ -26,6 +26,8 @@ type Request struct {
 	Merge bool `json:"merge,omitempty"`
 	// Late also selects the changes that have arrived within the period, but were made before it.
 	Late bool `json:"late,omitempty"`
+	// RequireAll rejects each page of writes while a replica of an eventual keyspace is unreachable.
+	RequireAll bool `json:"require_all,omitempty"`
 	// ConsulOnly selects only the keys that Consul's clients see of a keyspace that serves a prefix.
 	ConsulOnly bool `json:"consul_only,omitempty"`
 

@@ -80,6 +80,9 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.continues && u.request.Counters == nil {
 		r.query.Predecessor = r.removed
 	}
+	if down := u.unreachable(); writes && u.request.RequireAll && len(down) > 0 {
+		return fmt.Errorf("%w: these replicas have become unreachable: %s", client.ErrUnavailable, strings.Join(down, ", "))
+	}
 	if err := u.pin(ctx); err != nil {
 		return err
 	}
@@ -326,13 +329,20 @@ func (u *undoer) list(executed bool) {
 			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
 		}
 	}
-	if u.space == nil {
-		for _, m := range u.keeper.cfg.Directory.View().PossibleHolders(u.call.Keyspace) {
-			if !m.Healthy() {
-				u.result.Unreachable = append(u.result.Unreachable, m.Name)
-			}
+	u.result.Unreachable = u.unreachable()
+}
+
+// unreachable returns the nodes that may replicate an eventual keyspace, and are suspect or have failed.
+func (u *undoer) unreachable() (names []string) {
+	if u.space != nil {
+		return nil
+	}
+	for _, m := range u.keeper.cfg.Directory.View().PossibleHolders(u.call.Keyspace) {
+		if !m.Healthy() {
+			names = append(names, m.Name)
 		}
 	}
+	return names
 }
 
 // describeValue returns one short line, or "" if there is no value.
