@@ -122,13 +122,12 @@ func (s *syncer) revert(ctx context.Context) error {
 // reload is not interrupted by a shutdown, which would leave the service's state unknown.
 func (s *syncer) reload(ctx context.Context) error {
 	defer func() { s.health = newHealthWatch() }()
-	if s.Reload != nil {
-		if err := s.Reload(context.WithoutCancel(ctx), s.dir.Path()); err != nil {
-			return err
-		}
+	if s.Reload == nil {
+		return s.dir.RequireReload() // a later sync may have the command
 	}
-	if s.Reload != nil || !s.Once { // otherwise a later sync may have the command
-		s.note("record the reload", s.dir.MarkReloaded())
+	if err := s.Reload(context.WithoutCancel(ctx), s.dir.Path()); err != nil {
+		return err
 	}
+	s.note("record the reload", s.dir.MarkReloaded())
 	return nil
 }

@@ -32,16 +32,19 @@ func (s *syncer) restoreFiles() error {
 	return err
 }
 
-// restoreAndReload restores the files, and runs the reload that this or an earlier restoration requires.
+// restoreAndReload restores the files, and runs the reload that this or an earlier change requires.
 func (s *syncer) restoreAndReload(ctx context.Context) error {
 	err := s.restoreFiles()
 	switch {
-	case err != nil:
+	case err != nil || s.Reload == nil:
 	case !s.dir.NeedsReload():
 		s.repairReload = retryTimer{}
 	case !time.Now().Before(s.repairReload.retryAt):
-		s.reloadErr = s.reload(ctx)
-		s.repairReload.postpone(idleEvery, time.Hour) // the service itself may edit a file at each reload
+		if s.reloadErr = s.reload(ctx); s.reloadErr != nil {
+			s.repairReload.postpone(idleEvery, time.Minute) // the service may not have started yet
+		} else {
+			s.repairReload.postpone(idleEvery, time.Hour) // the service itself may edit a file at each reload
+		}
 	}
 	return err
 }

@@ -58,7 +58,7 @@ func (s *syncer) warning() string {
 		all = append(all, "these files differ from the push: "+plan.ListNames(s.modified))
 	}
 	if s.reloadErr != nil {
-		all = append(all, "the files were reverted, but the reload failed: "+s.reloadErr.Error())
+		all = append(all, "the files are in place, but the reload failed: "+s.reloadErr.Error())
 	}
 	for _, activity := range slices.Sorted(maps.Keys(s.problems)) {
 		if activity != reportActivity { // a report that arrives disproves it

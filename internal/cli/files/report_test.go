@@ -218,3 +218,25 @@ func TestPendingReloadOutlastsARunWithoutTheCommand(t *testing.T) {
 		f.await(v1, h)
 	})
 }
+
+func TestPushAppliedWithoutTheCommandIsReloadedLater(t *testing.T) {
+	runLayouts(t, 1, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.kill()
+		nodetest.Settle(time.Minute)
+		f.push(h.Machine, v2)
+		once := h.syncOptions()
+		once.Once, once.Reload, once.Disk.BeforeStep = true, nil, nil
+		must(t, Sync(t.Context(), once))
+		h.down.Store(true) // as at boot
+		h.start()
+		nodetest.Settle(30 * time.Minute)
+		f.wantStatus("the reload failed")
+		h.down.Store(false)
+		nodetest.Settle(2 * time.Minute)
+		f.wantStatus("ok \n")
+		f.await(v2, h)
+	})
+}

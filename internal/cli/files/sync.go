@@ -59,7 +59,7 @@ type syncer struct {
 	health       healthWatch
 	modified     []string // the files that differed from the live push when they were last hashed
 	repairAt     time.Time
-	reloadErr    error             // of a return to an earlier push, which happens regardless
+	reloadErr    error             // of files that stay regardless, as after a revert or a repair
 	repairReload retryTimer        // delays the reloads of consecutive repairs
 	modeErr      error             // of the last saveMode
 	unchecked    string            // the last push that went live despite its check

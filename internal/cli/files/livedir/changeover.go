@@ -30,7 +30,7 @@ func handOver(s *store, from, to layout) (State, error) {
 		}
 	}
 	if names, _ := s.modified(from); len(names) > 0 || s.NeedsReload() { // a push without its tree is applied again
-		if err := to.requireReload(); err != nil {
+		if err := to.RequireReload(); err != nil {
 			return state, err
 		}
 	}

@@ -181,7 +181,7 @@ func (c *copies) repair() (missing []string, err error) {
 		differs = differs || found.fingerprint() != t.want[name].fingerprint()
 	}
 	if differs {
-		if err := c.requireReload(); err != nil {
+		if err := c.RequireReload(); err != nil {
 			return nil, err
 		}
 	}

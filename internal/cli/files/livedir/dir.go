@@ -36,7 +36,7 @@ type layout interface {
 	candidate(id string) (string, error)
 	switchTo(id string) error
 	repair() (restored []string, err error)
-	requireReload() error
+	RequireReload() error
 	shows(f plan.File) bool
 	saveMode(top entry) error
 	adopted() bool

@@ -3,7 +3,7 @@ package livedir
 // needsReloadPath is an empty file in the store, which exists while a reload is due.
 const needsReloadPath = "needs_reload"
 
-// NeedsReload reports whether files were restored since MarkReloaded, even by an earlier process.
+// NeedsReload reports whether files have changed since MarkReloaded, even by an earlier process.
 // The repairs of the layout of links do not count.
 func (s *store) NeedsReload() bool {
 	_, err := s.root.Lstat(needsReloadPath)
@@ -13,5 +13,5 @@ func (s *store) NeedsReload() bool {
 // MarkReloaded records that the service has loaded the files in the directory.
 func (s *store) MarkReloaded() error { return s.root.RemoveAll(needsReloadPath) }
 
-// requireReload must precede the restoration, so that a crash cannot drop the reload.
-func (s *store) requireReload() error { return s.replaceFile(needsReloadPath, nil) }
+// RequireReload records that a reload is due. It must precede a restoration, so that a crash cannot drop the reload.
+func (s *store) RequireReload() error { return s.replaceFile(needsReloadPath, nil) }
