@@ -15,6 +15,7 @@ type Content struct {
 	chunks   plan.Chunks
 	bytes    int64
 	excludes plan.Excludes
+	kept     []string // Push.Kept of the push that the files come from
 }
 
 // Load returns the files of an earlier push. The ID "" selects the newest complete push that a host
@@ -45,6 +46,7 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	}
 	current, _ := snap.Pushes.Current()
 	c.excludes = current.Excludes.Outside(index) // for the hosts that have missed the current push
+	c.kept = p.Kept
 	return c, p, nil
 }
 

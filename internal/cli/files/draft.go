@@ -70,8 +70,12 @@ func (s *Store) Prepare(ctx context.Context, content *Content, o DraftOptions) (
 	if err := s.readBase(ctx, d); err != nil {
 		return nil, err
 	}
+	if err := s.carryExclusions(ctx, d); err != nil {
+		return nil, err
+	}
 	d.Changes = plan.Changes(d.base, content.index)
 	d.noteExcluded()
+	d.noteReclaimed()
 	d.noteOpenModes()
 	d.noteCopyEffects()
 	if err := s.assignHosts(ctx, d); err != nil {
@@ -179,29 +183,6 @@ func (d *Draft) linkedHosts() (names []string) {
 	return names
 }
 
-// noteExcluded explains what happens to the files of the current push that the draft excludes.
-// They count as changes only if a host removes them.
-func (d *Draft) noteExcluded() {
-	var names []string
-	var others []plan.Change
-	for _, c := range d.Changes {
-		if d.content.excludes.Match(c.Path) {
-			names = append(names, c.Path)
-		} else {
-			others = append(others, c)
-		}
-	}
-	if len(names) == 0 {
-		return
-	}
-	d.Notes = append(d.Notes, "hosts with --copy keep these excluded files as their own, unless you run 'meshkv files erase': "+plan.ListNames(names))
-	if linked := d.linkedHosts(); len(linked) > 0 {
-		d.Notes = append(d.Notes, "warning: these hosts remove the excluded files, because without --copy they only have links into the current push: "+plan.ListNames(linked))
-	} else {
-		d.Changes = others
-	}
-}
-
 // checkLayouts compares the files with what the hosts without --copy can write.
 func (d *Draft) checkLayouts() error {
 	var private []string
@@ -249,8 +230,8 @@ func (d *Draft) noteCopyEffects() {
 	if !slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Copy }) {
 		return
 	}
-	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil && !d.content.excludes.Match(c.Path) }) {
-		d.Notes = append(d.Notes, "a host that had a removed file before sync adopted it keeps the original in its state directory; 'meshkv files erase' puts it back instead")
+	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil && !d.record.Leaves(c.Path) }) {
+		d.Notes = append(d.Notes, "a host that had a removed file before sync adopted it keeps the original in its state directory, under originals/")
 	}
 	if len(d.base.Files) > 0 && !d.base.HasModes() && d.content.index.HasModes() {
 		d.Notes = append(d.Notes, "the current push has no modes, so this one may also change the modes and links of files that are not listed")

@@ -282,6 +282,7 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 		e.opts.Progress("removing " + c.Path)
 	}
 	draft.record.Erased = e.path
+	draft.record.Kept = slices.DeleteFunc(draft.record.Kept, func(name string) bool { return plan.Within(name, e.path) })
 	result, err := e.Publish(ctx, draft, e.opts)
 	if errors.As(err, new(rejectedError)) {
 		err = fmt.Errorf("%w; if the hosts need the path, first push files that work without it", err)

@@ -12,6 +12,8 @@ type Omissions struct {
 	ID string // of the push
 	// Excluded paths stay as they are, and belong to the host from then on.
 	Excluded plan.Excludes
+	// Kept has the files of earlier exclusions, which the host may have missed.
+	Kept []string
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
 }
@@ -29,7 +31,14 @@ func (t *transition) erases(name string) bool {
 }
 
 func (t *transition) excludes(name string) bool {
-	return t.omissions.ID == t.id && t.omissions.Excluded.Match(name) && !t.erases(name)
+	return t.omissions.ID == t.id && (t.omissions.Excluded.Match(name) || slices.Contains(t.omissions.Kept, name)) && !t.erases(name)
+}
+
+// handsBack reports whether a push has taken an excluded file from the host, so that a rollback
+// may restore the host's version.
+func (t *transition) handsBack(name string) bool {
+	_, wasLeft := t.ledger.Left[name]
+	return wasLeft && t.ledger.owns(name) && !t.omissions.Excluded.Match(name)
 }
 
 // isLeftover reports whether a path has pushed contents that an exclusion has left there.
@@ -51,9 +60,11 @@ func (t *transition) recordLeftovers() {
 			continue
 		}
 		found, original := t.disk.at(name).fingerprint(), t.ledger.Versions[0].Displaced[name].fingerprint()
+		left := t.ledger.Left[name]
 		if slices.Contains(pushed, found) && found != original {
-			t.ledger.Left[name] = append(t.ledger.Left[name], found)
+			left = append(left, found)
 		}
+		t.ledger.Left[name] = left // even if empty, for handsBack
 	}
 }
 

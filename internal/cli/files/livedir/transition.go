@@ -58,7 +58,9 @@ func (t *transition) returning() manifest {
 		maps.Copy(entries, t.ledger.PreviousDisplaced)
 	}
 	maps.Copy(entries, t.ledger.displaced(t.version))
-	maps.DeleteFunc(entries, func(name string, _ entry) bool { return t.excludes(name) || t.erases(name) })
+	maps.DeleteFunc(entries, func(name string, e entry) bool {
+		return t.erases(name) || t.excludes(name) && !(e.isLeaf() && t.handsBack(name))
+	})
 	for name, e := range t.ledger.Versions[0].Displaced {
 		if t.erases(name) && e.Kind != absent {
 			entries[name] = e

@@ -47,3 +47,26 @@ func (x Excludes) Outside(index Index) Excludes {
 		return slices.ContainsFunc(index.Files, func(f File) bool { return Excludes{pattern}.Match(f.Path) })
 	})
 }
+
+// maxKeptBytes limits Push.Kept, so that the record fits in one value.
+const maxKeptBytes = 16 << 10
+
+// KeptPaths returns the distinct paths that an index lacks, split into those that fit in Push.Kept and the rest.
+func KeptPaths(paths []string, index Index) (kept, dropped []string) {
+	seen, size := make(map[string]bool), 0
+	for _, dir := range index.Dirs() {
+		seen[dir] = true
+	}
+	for _, name := range paths {
+		if _, pushed := index.Find(name); pushed || seen[name] {
+			continue
+		}
+		seen[name] = true
+		if size += len(encode(name)) + 1; size <= maxKeptBytes {
+			kept = append(kept, name)
+		} else {
+			dropped = append(dropped, name)
+		}
+	}
+	return kept, dropped
+}

@@ -53,6 +53,8 @@ type Push struct {
 	Erased string `json:"erased,omitempty"` // a path whose saved copies the hosts must delete
 	// Excludes matches the paths that a host with --copy leaves as they are when it applies the push.
 	Excludes Excludes `json:"excludes,omitempty"`
+	// Kept lists the files that this or an earlier exclusion has handed over to the hosts, newest first.
+	Kept []string `json:"kept,omitempty"`
 	// ExtendsWait means that the pusher honors Report.ExtraWaitMs, which version 0.5 does not.
 	ExtendsWait bool `json:"extends_wait,omitempty"`
 }
@@ -102,6 +104,11 @@ func (p Push) Compare(q Push) int {
 
 // Contents returns a value that is equal for pushes with the same index.
 func (p Push) Contents() string { return fmt.Sprint(p.Index) }
+
+// Leaves reports whether p leaves a path to the hosts with --copy.
+func (p Push) Leaves(name string) bool {
+	return p.Excludes.Match(name) || slices.Contains(p.Kept, name)
+}
 
 // StateAt returns the state of p, taking its lease into account.
 func (p Push) StateAt(now time.Time) State {

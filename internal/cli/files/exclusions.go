@@ -1,0 +1,88 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+)
+
+// carryExclusions lists in the record all files that were handed over to the hosts, so that a
+// host keeps them even if it has missed or rejected the push that excluded them.
+func (s *Store) carryExclusions(ctx context.Context, d *Draft) error {
+	excluded, err := s.excludedFiles(ctx, d)
+	if err != nil {
+		return err
+	}
+	base, _ := d.snap.Pushes.Current()
+	running, _ := d.snap.Pushes.Find(d.record.Replaces) // differs if no host has accepted the base
+	var dropped []string
+	d.record.Kept, dropped = plan.KeptPaths(slices.Concat(excluded, d.content.kept, base.Kept, running.Kept), d.content.index)
+	if len(dropped) > 0 {
+		d.Notes = append(d.Notes, "warning: later pushes cannot remember this many excluded files, so keep passing --exclude for these until every host is up to date: "+plan.ListNames(dropped))
+	}
+	return nil
+}
+
+// excludedFiles returns the files that the draft excludes from the current push, and from those that hosts still run.
+func (s *Store) excludedFiles(ctx context.Context, d *Draft) (names []string, _ error) {
+	if len(d.content.excludes) == 0 {
+		return nil, nil
+	}
+	for _, p := range d.snap.Pushes {
+		if p.ID != d.record.Base && !slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Live == p.ID }) {
+			continue
+		}
+		index, err := s.fetchIndex(ctx, make(plan.Chunks), p)
+		if errors.Is(err, errMissingChunk) {
+			d.Notes = append(d.Notes, "warning: the files of push "+p.ID+" are unknown, so keep passing --exclude until every host is up to date")
+		} else if err != nil {
+			return nil, fmt.Errorf("read push %s: %w", p.ID, err)
+		}
+		for _, f := range index.Files {
+			if d.content.excludes.Match(f.Path) {
+				names = append(names, f.Path)
+			}
+		}
+	}
+	return names, nil
+}
+
+// noteExcluded explains what happens to the files of the current push that the draft excludes.
+// They count as changes only if a host removes them.
+func (d *Draft) noteExcluded() {
+	var names []string
+	var others []plan.Change
+	for _, c := range d.Changes {
+		if d.record.Leaves(c.Path) {
+			names = append(names, c.Path)
+		} else {
+			others = append(others, c)
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	d.Notes = append(d.Notes, "hosts with --copy keep these excluded files as their own: "+plan.ListNames(names))
+	if linked := d.linkedHosts(); len(linked) > 0 {
+		d.Notes = append(d.Notes, "warning: these hosts remove the excluded files, because without --copy they only have links into the current push: "+plan.ListNames(linked))
+	} else {
+		d.Changes = others
+	}
+}
+
+// noteReclaimed warns about the files that the draft takes back from the hosts.
+func (d *Draft) noteReclaimed() {
+	base, _ := d.snap.Pushes.Current()
+	var names []string
+	for _, c := range d.Changes {
+		if c.Old == nil && base.Leaves(c.Path) {
+			names = append(names, c.Path)
+		}
+	}
+	if len(names) > 0 && len(d.linkedHosts()) < len(d.snap.Hosts) {
+		d.Notes = append(d.Notes, "warning: these files were excluded, and now replace any version that a host with --copy has; it saves that in its state directory: "+plan.ListNames(names))
+	}
+}
