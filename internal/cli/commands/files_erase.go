@@ -110,7 +110,11 @@ func eraseFile(ctx context.Context, a *app, directory, name string, o files.Publ
 	if doc.PendingNodes, err = awaitErasures(ctx, a, keyspace, erased.Keys, o.Wait); err != nil {
 		return fmt.Errorf("the nodes are erasing %s, but their progress is unknown: %w", name, err)
 	}
-	err = a.printDone(doc, doc.Push, fmt.Sprintf("erased %s from %d of the pushes; current push: %s", name, doc.Rewritten, cmp.Or(doc.Push, "none")))
+	text := fmt.Sprintf("erased %s from %d of the pushes", name, doc.Rewritten)
+	if doc.Rewritten == 0 {
+		text = "erased " + name + ", which no retained push had anymore"
+	}
+	err = a.printDone(doc, doc.Push, text+"; current push: "+cmp.Or(doc.Push, "none"))
 	err = cmp.Or(err, erased.Unsearched)
 	if err == nil && len(doc.PendingHosts)+len(doc.PendingNodes) > 0 {
 		return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("the erasure is not finished, and continues by itself; pending hosts: %s; pending nodes: %s",

@@ -283,8 +283,9 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	}
 	draft.record.Erased = e.path
 	draft.record.Kept = slices.DeleteFunc(draft.record.Kept, func(name string) bool { return plan.Within(name, e.path) })
+	draft.Unchanged = e.isPublished(draft.snap)
 	result, err := e.Publish(ctx, draft, e.opts)
-	if errors.As(err, new(rejectedError)) {
+	if errors.As(err, new(rejectedError)) && !draft.Unchanged {
 		err = fmt.Errorf("%w; if the hosts need the path, first push files that work without it", err)
 		rejected := result.Push
 		rejected.Erased, rejected.Revision = "", rejected.Revision+1 // or the hosts would erase the path with their next push
@@ -299,6 +300,12 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 		}
 	}
 	return err
+}
+
+// isPublished reports whether the newest push has already erased the path, and no host needs another attempt.
+func (e *erasure) isPublished(snap Snapshot) bool {
+	failed := slices.ContainsFunc(snap.Hosts, func(h plan.Host) bool { return h.Failed })
+	return len(e.rest) == 0 && len(snap.Pushes) > 0 && snap.Pushes[0].Erased == e.path && !failed
 }
 
 // pushAgain makes the files of p current again, so that new hosts do not meet a rejected push. It does
