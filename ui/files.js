@@ -80,7 +80,7 @@ async function fetchDirectory(keyspace, name) {
     }
     const hosts = [...byName.values()].filter((host) => !departed(host)).map((host) => {
       const [state, detail] = describe(host, pushes)
-      return { name: host.name, live: host.report.live, state, detail }
+      return { name: host.name, live: host.report.live, state, detail, rejected: host.report.failed ? host.report.skipped : undefined, reason: host.report.reason }
     })
     hosts.sort((a, b) => Number(a.state === 'ok') - Number(b.state === 'ok'))
     return { address, pushes, hosts, error: pushes.length < records.length ? 'A push is damaged, or was made by a newer version of meshkv.' : '' }
@@ -109,28 +109,37 @@ async function fetchDirectories(keyspaces) {
 const levels = { ok: 'good', complete: 'good', failed: 'bad', unreachable: 'bad', withdrawn: 'bad' }
 
 /** @param {string} state */
-const stateCell = (state) => html`<${State} level=${levels[state] ?? 'warn'}>${state}<//>`
+const stateCell = (state, failed = false) => html`<${State} level=${failed ? 'bad' : levels[state] ?? 'warn'}>${state}<//>`
 
 /** @param {string | undefined} value */
 const optional = (value) => value ? html`<${Text} value=${String(value)} multiline />` : dash
 
+/** @param {string | undefined} id */
+const pushID = (id) => id ? html`<span class="push-id">${optional(id)}</span>` : dash
+
+/** Describes the hosts that still report a push as failed, or returns ''. @param {Push} push @param {HostRow[]} hosts */
+function failure(push, hosts) {
+  const failed = hosts.filter((h) => h.rejected === push.id)
+  return failed.length ? `failed on ${plural(failed.length, 'host')}: ${failed[0].reason ?? ''}` : ''
+}
+
 /** @type {Column<HostRow>[]} */
 const hostColumns = [
   { title: 'Host', cell: (h) => optional(h.name) },
-  { title: 'Runs push', cell: (h) => optional(h.live) },
+  { title: 'Runs push', cell: (h) => pushID(h.live) },
   { title: 'State', cell: (h) => stateCell(h.state) },
   { title: 'Why', class: 'wide', cell: (h) => optional(h.detail) },
 ]
 
 /** @param {HostRow[]} hosts @returns {Column<Push>[]} */
 const pushColumns = (hosts) => [
-  { title: 'Push', cell: (p) => optional(p.id) },
-  { title: 'State', cell: (p) => stateCell(p.state) },
+  { title: 'Push', cell: (p) => pushID(p.id) },
+  { title: 'State', cell: (p) => stateCell(p.state, failure(p, hosts) !== '') },
   { title: 'Hosts', cell: (p) => count(hosts.filter((h) => h.live === p.id).length) },
   { title: 'Files', cell: (p) => count(p.files) },
   { title: 'Age', cell: (p) => age(new Date(p.time_ms).toJSON(), Date.now()) || dash },
   { title: 'From node', cell: (p) => optional(p.node) },
-  { title: 'Why', class: 'wide', cell: (p) => optional(p.reason) },
+  { title: 'Why', class: 'wide', cell: (p) => optional(p.reason || failure(p, hosts)) },
 ]
 
 /** @param {{directory: Directory, index: number}} props */

@@ -68,7 +68,7 @@ declare class uPlot {
 type Push = {id: string, time_ms: number, node: string, files: number, state: string, hosts?: string[], lease_end_ms?: number, reason?: string}
 type HostReport = {live?: string, verifying?: boolean, skipped?: string, failed?: boolean, reason?: string, warning?: string, node?: string, once?: boolean, modified?: number, unhealthy?: string, expired?: string}
 type SyncHost = {name: string, online: boolean, report: HostReport}
-type HostRow = {name: string, live?: string, state: string, detail?: string}
+type HostRow = {name: string, live?: string, state: string, detail?: string, rejected?: string, reason?: string}
 type Directory = {address: string, pushes: Push[], hosts: HostRow[], error: string}
 
 // instances.js

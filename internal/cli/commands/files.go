@@ -122,29 +122,31 @@ func (a *app) filesStatusCommand() *cobra.Command {
 }
 
 type filesPushJSON struct {
-	Push   string     `json:"push"`
-	Time   time.Time  `json:"time"`
-	Node   string     `json:"node"`
-	Files  int        `json:"files"`
-	Bytes  int64      `json:"bytes"`
-	State  plan.State `json:"state"`
-	Reason string     `json:"reason,omitempty"`
+	Push    string     `json:"push"`
+	Time    time.Time  `json:"time"`
+	Node    string     `json:"node"`
+	Files   int        `json:"files"`
+	Bytes   int64      `json:"bytes"`
+	State   plan.State `json:"state"`
+	Reason  string     `json:"reason,omitempty"`
+	Failure string     `json:"failure,omitempty"`
 }
 
 func (a *app) filesHistoryCommand() *cobra.Command {
 	return a.filesReportCommand(&cobra.Command{
 		Use:   "history KS/NAME",
 		Short: "List the pushes of a directory",
-		Long: "List the retained pushes, newest first. The state of a push is complete, staged, withdrawn or abandoned.\n\n" +
-			"-o json prints one line per push, with the fields push, time, node, files, bytes, state and reason.",
+		Long: "List the retained pushes, newest first. The state of a push is complete, staged, withdrawn or abandoned.\n" +
+			"Complete means released to all hosts. A failure on a host is shown for as long as that host reports it.\n\n" +
+			"-o json prints one line per push, with the fields push, time, node, files, bytes, state, reason and failure.",
 		Example: "  meshkv files history deploy/nginx",
 	}, func(w *bufio.Writer, snap files.Snapshot) error {
 		var rows []filesPushJSON
 		for _, p := range snap.Pushes {
-			rows = append(rows, filesPushJSON{p.ID, time.UnixMilli(p.TimeMs).UTC(), p.Node, p.Files, p.Bytes, p.StateAt(time.Now()), p.Reason})
+			rows = append(rows, filesPushJSON{p.ID, time.UnixMilli(p.TimeMs).UTC(), p.Node, p.Files, p.Bytes, p.StateAt(time.Now()), p.Reason, snap.DescribeFailure(p.ID)})
 		}
 		return printFilesRows(a, w, rows, []string{"PUSH", "TIME", "NODE", "FILES", "SIZE", "STATE", "REASON"}, func(r filesPushJSON) []string {
-			return []string{r.Push, display.Timestamp(r.Time), r.Node, display.Int(r.Files), display.Size(r.Bytes), string(r.State), cmp.Or(r.Reason, "-")}
+			return []string{r.Push, display.Timestamp(r.Time), r.Node, display.Int(r.Files), display.Size(r.Bytes), string(r.State), cmp.Or(r.Reason, r.Failure, "-")}
 		})
 	})
 }

@@ -1,12 +1,14 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
 // A Failure lists the hosts that failed to apply one push of a directory.
@@ -14,6 +16,21 @@ type Failure struct {
 	Directory Address
 	Push      string
 	Hosts     []string // sorted
+}
+
+// DescribeFailure names the hosts that still report a push as failed, with the reason of the first, or returns "".
+func (snap Snapshot) DescribeFailure(id string) string {
+	var names []string
+	var reason string
+	for _, h := range snap.Hosts {
+		if h.Failed && h.Skipped == id {
+			names, reason = append(names, h.Name), cmp.Or(reason, h.Reason)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return "failed on " + plan.ListNames(names) + ": " + reason
 }
 
 // Failures returns the failures that running hosts report, for all directories of an eventual
