@@ -144,3 +144,81 @@ func TestFilesErase(t *testing.T) {
 		}
 	})
 }
+
+func (b filesBed) wantFile(name, want string) {
+	b.test.Helper()
+	if got, err := os.ReadFile(filepath.Join(b.top, name)); string(got) != want {
+		b.test.Errorf("%s has %q, want %q: %v", name, got, want, err)
+	}
+}
+
+func TestFilesExclusionReachesAHostThatMissedIt(t *testing.T) {
+	runFilesBed(t, func(t *testing.T, b filesBed) {
+		const pushRest = "files push $TOP/rest deploy/site"
+		b.write("rest/a", "1", 0o644)
+		b.write("host/live/adopted.conf", "original", 0o644)
+		b.expect(pushRest, codeOK)
+		b.expect(syncSite+" --once", codeOK)
+		for _, name := range []string{"a", "adopted.conf", "d/z.conf", "again.conf"} {
+			b.write("src/"+name, "1", 0o644)
+		}
+		b.expect(pushSite, codeOK)
+		b.expect(syncSite+" --once", codeOK)
+		b.expect(pushSite+" --exclude *.conf", codeOK)
+		b.write("other/again.conf", "2", 0o644)
+		b.expect("files push $TOP/other deploy/site", codeOK)
+		b.expect(pushRest, codeOK, "removed again.conf")
+		b.expect(syncSite+" --once", codeOK)
+		b.wantFile("host/live/d/z.conf", "1")
+		b.wantFile("host/live/adopted.conf", "1")
+		b.wantFile("host/live/again.conf", "")
+	})
+}
+
+func TestFilesRollbackAcrossAnExclusion(t *testing.T) {
+	runFilesBed(t, func(t *testing.T, b filesBed) {
+		b.write("host/live/local", "pushed", 0o644)
+		defer b.command(b.args(syncSite)...).start().interrupt()
+		nodetest.Settle(10 * time.Second)
+		b.write("src/a", "1", 0o644)
+		b.write("src/local", "pushed", 0o644)
+		b.expect(pushSite, codeOK)
+		b.expect(pushSite+" --exclude local", codeOK)
+		b.write("host/live/local", "edited", 0o644)
+		b.expect("files rollback deploy/site", codeOK, "warning: these files were excluded")
+		b.wantFile("host/live/local", "pushed")
+		if out := b.expect("files rollback deploy/site", codeOK); strings.Contains(out, "removed") {
+			t.Errorf("the second rollback prints %s", out)
+		}
+		b.wantFile("host/live/local", "edited")
+	})
+}
+
+func TestFilesHistoryShowsRejections(t *testing.T) {
+	runFilesBed(t, func(t *testing.T, b filesBed) {
+		b.write("src/a", "1", 0o644)
+		b.write("host/live/a/own", "", 0o644)
+		b.expect(pushSite, codeOK)
+		b.expect(syncSite+" --once", codeError)
+		b.expect("files history deploy/site", codeOK, "failed on host-1: a is a directory")
+		b.expect("files history deploy/site -o json", codeOK, `"state":"complete","failure":"failed on`)
+	})
+}
+
+func TestFilesRepeatedErasurePublishesNothing(t *testing.T) {
+	runFilesBed(t, func(t *testing.T, b filesBed) {
+		defer b.command(b.args(syncSite)...).start().interrupt()
+		nodetest.Settle(10 * time.Second)
+		b.write("src/a", "1", 0o644)
+		b.write("src/.env", "secret", 0o600)
+		b.expect(pushSite, codeOK)
+		erase := func() string {
+			nodetest.Settle(time.Second)
+			b.expect("files erase deploy/site .env", codeOK)
+			return b.expect("files history deploy/site", codeOK)
+		}
+		if first, second := erase(), erase(); first != second {
+			t.Errorf("the history was\n%sand is\n%s", first, second)
+		}
+	})
+}
