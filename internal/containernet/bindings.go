@@ -21,7 +21,6 @@ const runtimeTask, firewallTask = "runtime", "firewall"
 // The tasks under which a host reports the problems of one network.
 func bindingTask(network string) string { return "subnet of network " + network }
 func networkTask(network string) string { return "network " + network }
-func swarmTask(network string) string   { return "name of network " + network }
 
 // definitions returns the named networks that should exist, and whether they are known yet.
 func (d *daemon) definitions() (definitions []Definition, known bool) {
@@ -88,6 +87,7 @@ func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
 	}
 	self, errs := d.self(), []error{err}
 	inventory := d.takeInventory(ctx)
+	d.report(ctx, "Swarm", d.noteSwarm(ctx, inventory))
 	if err == nil {
 		d.reconnectStranded(ctx, self.SharedSegment(), inventory)
 	}
@@ -97,12 +97,7 @@ func (d *daemon) syncNetworks(ctx context.Context, ready func()) error {
 	})
 	for _, s := range segments {
 		err := d.syncNamed(ctx, self, s, inventory)
-		failing, other := networkTask(s.Name), swarmTask(s.Name)
-		if slices.Contains(inventory.SwarmNetworks, s.Name) { // Swarm's workers act on this report
-			failing, other = other, failing
-		}
-		d.report(ctx, failing, err)
-		d.report(ctx, other, nil)
+		d.report(ctx, networkTask(s.Name), err)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)

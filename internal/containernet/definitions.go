@@ -199,7 +199,7 @@ func segmentStatus(h HostStatus, network string) SegmentStatus {
 		s.Subnet, s.Ready = h.Subnet, true
 	}
 	// While the runtime does not answer, the host does not update the problem of each network.
-	s.Problem = cmp.Or(h.problemOf(bindingTask(network)), h.problemOf(runtimeTask), h.problemOf(swarmTask(network)), h.problemOf(networkTask(network)))
+	s.Problem = cmp.Or(h.problemOf(bindingTask(network)), h.problemOf(runtimeTask), h.problemOf(networkTask(network)))
 	if s.Ready = s.Ready && s.Problem == ""; !s.Ready {
 		s.Problem = cmp.Or(s.Problem, h.problemOf(firewallTask))
 	}

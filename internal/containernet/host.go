@@ -56,6 +56,8 @@ type Host struct {
 
 	// Names is missing in version 0.5. It is sorted, and never modified. It is not signed, because it only keeps queries from being forwarded.
 	Names NetworkNames `json:"names,omitempty"`
+	// Swarm is missing in version 0.5, and is not signed either.
+	Swarm SwarmInfo `json:"swarm,omitzero"`
 
 	// These are not announced, and State stores only BlockHistory and Policy.
 

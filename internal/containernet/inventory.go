@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
-
-	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // An Inventory is what a runtime has besides the running containers of meshkv's networks.
@@ -81,26 +78,42 @@ func (v Inventory) stoppedOn(network string) (names []string) {
 	return names
 }
 
-// swarmClaim returns an error if the record of a peer shows that Swarm has the network, or may have it.
-// Version 0.5 reports a network of Swarm's like any other of the user's, so its report counts only if
-// the network is not in use.
-func swarmClaim(peers []Host, network string, inUse bool) (claim error) {
-	for _, h := range peers {
-		if h.problemOf(swarmTask(network)) != "" {
-			return fmt.Errorf("%w, as %s reports; run 'meshkv net rm %s', and use another name", errSwarmName, h.Name, network)
-		}
-		foreign := strings.Contains(h.problemOf(networkTask(network)), "was not created by meshkv")
-		if foreign && h.Level < protocol.NetSurveys && h.Runtime == Docker && !inUse {
-			claim = fmt.Errorf("%s has another network with this name, which may belong to Docker Swarm; if so, run 'meshkv net rm %s', and use another name; otherwise remove that network, or upgrade meshkv there", h.Name, network)
-		}
-	}
-	return claim
+// SwarmInfo is what a host last knew of Docker Swarm. It outlasts the daemon and the engine.
+type SwarmInfo struct {
+	Role     SwarmRole `json:"role,omitempty"`     // when Networks last changed
+	Networks []string  `json:"networks,omitempty"` // sorted, and never modified
 }
 
-// swarmClaimsDiffer reports whether two lists of hosts disagree on which of the bound names Swarm may have.
+// noteSwarm stores and announces the names of Swarm's networks that a named network could have.
+func (d *daemon) noteSwarm(ctx context.Context, v Inventory) error {
+	names := slices.DeleteFunc(slices.Sorted(slices.Values(v.SwarmNetworks)), func(name string) bool { return CheckName(name) != nil })
+	if v.err != nil || slices.Equal(names, d.self().Swarm.Networks) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	role, err := d.Runtime.SwarmRole(ctx)
+	if err != nil {
+		return err
+	}
+	return d.changeState(func(h *Host) error { h.Swarm = SwarmInfo{role, names}; return nil })
+}
+
+// swarmClaim returns an error if the record of a peer shows that Swarm has the network.
+// A record without a binding does not count, because it may be older than the definition.
+func swarmClaim(peers []Host, network string) error {
+	for _, h := range peers {
+		if _, bound := h.Named.find(network); bound && slices.Contains(h.Swarm.Networks, network) {
+			return fmt.Errorf("%w, as %s reports; run 'meshkv net rm %s', and use another name", errSwarmName, h.Name, network)
+		}
+	}
+	return nil
+}
+
+// swarmClaimsDiffer reports whether two lists of hosts disagree on which of the bound names Swarm has.
 func swarmClaimsDiffer(before, after []Host, bindings []Binding) bool {
 	return slices.ContainsFunc(bindings, func(b Binding) bool {
-		return (swarmClaim(before, b.Name, false) == nil) != (swarmClaim(after, b.Name, false) == nil)
+		return (swarmClaim(before, b.Name) == nil) != (swarmClaim(after, b.Name) == nil)
 	})
 }
 
@@ -110,8 +123,7 @@ func (d *daemon) yieldToSwarm(ctx context.Context, self Host, s Segment, exists 
 	if !exists && inventory.err != nil {
 		return inventory.err
 	}
-	hasStopped := len(inventory.stoppedOn(s.Name)) > 0
-	claim := swarmClaim(peersOf(self, self.admitted), s.Name, hasStopped)
+	claim := swarmClaim(peersOf(self, self.admitted), s.Name)
 	if claim == nil && (exists || inventory.checkSwarm(s.Name, SwarmWorker) == nil) {
 		return nil
 	}
@@ -123,7 +135,7 @@ func (d *daemon) yieldToSwarm(ctx context.Context, self Host, s Segment, exists 
 		return inventory.checkSwarm(s.Name, role)
 	}
 	if exists {
-		if hasStopped || inventory.err != nil {
+		if len(inventory.stoppedOn(s.Name)) > 0 || inventory.err != nil {
 			return nil
 		}
 		if removed, err := d.removeIfUnused(ctx, self, s); !removed {

@@ -90,7 +90,7 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	if err != nil {
 		return nil, err
 	}
-	if obstacles := f.obstacles(o.Strict); len(obstacles) > 0 {
+	if obstacles := append(f.obstacles(o.Strict), f.silentClaims(hosts, d.Name)...); len(obstacles) > 0 {
 		err := fmt.Errorf("%w: the network %s was not created. %s", client.ErrConflict, d.Name, joinSome(obstacles, ". "))
 		return nil, NotCreatedError{err, f.status(d)}
 	}
@@ -180,6 +180,19 @@ func (f findings) obstacles(strict bool) (obstacles []string) {
 	}
 	if strict && f.lacksManager() {
 		obstacles = append(obstacles, "Only a Swarm manager knows whether the name is free, and none has answered; run 'meshkv net run' on a manager")
+	}
+	return obstacles
+}
+
+// silentClaims consults the records of Swarm's managers if none of them has answered.
+func (f findings) silentClaims(hosts []Host, network string) (obstacles []string) {
+	if !f.lacksManager() {
+		return nil
+	}
+	for _, h := range hosts {
+		if !h.Removed && h.Swarm.Role == SwarmManager && slices.Contains(h.Swarm.Networks, network) {
+			obstacles = append(obstacles, fmt.Sprintf("%s last reported that %v; use another name, or start Docker and 'meshkv net run' there", h.Name, errSwarmName))
+		}
 	}
 	return obstacles
 }

@@ -171,18 +171,10 @@ func TestSwarmKeepsItsNames(t *testing.T) {
 		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{}, "Docker Swarm")
 		worker.expectRefusal(Definition{Name: "blog"}, CreateOptions{}, "stopped container web")
 
-		// Version 0.5 leaves the same state after a refusal.
 		manager.kill()
-		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{Strict: true}, "no answer")
-		if n, err := worker.createAndWait(Definition{Name: "shop"}, CreateOptions{}); n.ReadyHosts() != 1 || !strings.Contains(fmt.Sprint(n.Notes), "no Swarm manager") {
+		worker.expectRefusal(Definition{Name: "shop"}, CreateOptions{}, "Docker Swarm")
+		if n, err := worker.createAndWait(Definition{Name: "wiki"}, CreateOptions{}); n.ReadyHosts() != 1 || !strings.Contains(fmt.Sprint(n.Notes), "no Swarm manager") {
 			t.Fatalf("got %+v (%v), want the network on the worker, and a note", n, err)
-		}
-		manager.runDaemon()
-		nodetest.Settle(2 * runtimeInterval)
-		for _, h := range []*testHost{worker, manager} {
-			if exists, _ := h.runtime.Inspect(t.Context(), Host{}, Segment{Name: "shop"}); exists {
-				t.Errorf("%s still has the network", h.Name())
-			}
 		}
 	})
 }
@@ -326,36 +318,45 @@ func TestWorkersWithoutAManager(t *testing.T) {
 	})
 }
 
-func TestWorkerYieldsToAnOlderManager(t *testing.T) {
-	for name, test := range map[string]struct {
-		level   int
-		role    SwarmRole
-		stopped []StoppedContainer
-		keeps   bool
-	}{
-		"unused":        {level: protocol.NetSurveys - 1, role: SwarmWorker},
-		"in use":        {level: protocol.NetSurveys - 1, role: SwarmWorker, stopped: []StoppedContainer{{Name: "db", Network: "shop"}}, keeps: true},
-		"no Swarm":      {level: protocol.NetSurveys - 1, keeps: true},
-		"local network": {level: protocol.NetSurveys, role: SwarmWorker, keeps: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withTwoHosts(t, func(t *testing.T, worker, manager *testHost) {
-				worker.runtime.with(func() { worker.runtime.role, worker.runtime.inventory.Stopped = test.role, test.stopped })
-				must(t, worker.create("shop"))
-				nodetest.Settle(time.Second)
-				manager.kill()
-				record := manager.record()
-				record.Level, record.Problems = test.level, []string{"network shop: the docker network shop was not created by meshkv; remove its containers"}
-				ks, err := manager.Node.Keyspace(t.Context(), HostsKeyspace)
-				must(t, err)
-				must(t, putJSON(t.Context(), ks, hostPrefix+record.Name, record, nil))
-				nodetest.Settle(time.Second)
-				if exists, _ := worker.runtime.Inspect(t.Context(), Host{}, Segment{Name: "shop"}); exists != test.keeps {
-					t.Errorf("the worker has the network: %v, want %v", exists, test.keeps)
-				}
-			})
-		})
-	}
+func (h *testHost) runtimeHas(network string) bool {
+	exists, _ := h.runtime.Inspect(h.t.Context(), Host{}, Segment{Name: network})
+	return exists
+}
+
+func TestWorkerIgnoresTheConflictOfAnOlderHost(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, worker, old *testHost) {
+		worker.runtime.with(func() { worker.runtime.role = SwarmWorker })
+		must(t, worker.create("shop"))
+		nodetest.Settle(time.Second)
+		old.kill()
+		record := old.record()
+		record.Level, record.Problems = protocol.NetSurveys-1, []string{"network shop: the docker network shop was not created by meshkv; remove its containers"}
+		ks, err := old.Node.Keyspace(t.Context(), HostsKeyspace)
+		must(t, err)
+		must(t, putJSON(t.Context(), ks, hostPrefix+record.Name, record, nil))
+		nodetest.Settle(2 * runtimeInterval)
+		if !worker.runtimeHas("shop") {
+			t.Error("the worker has removed the network")
+		}
+	})
+}
+
+func TestSwarmRegainsItsName(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, worker, manager *testHost) {
+		manager.kill()
+		manager.runtime.with(func() { manager.runtime.role, manager.runtime.inventory.SwarmNetworks = SwarmManager, []string{"shop"} })
+		worker.runtime.with(func() { worker.runtime.role = SwarmWorker })
+		must(t, worker.create("shop"))
+		for _, down := range []bool{false, true} {
+			manager.runtime.with(func() { manager.runtime.down = down })
+			manager.runDaemon()
+			nodetest.Settle(2 * runtimeInterval)
+			if worker.runtimeHas("shop") || manager.runtimeHas("shop") {
+				t.Errorf("a host has the network (the manager's engine is down: %v)", down)
+			}
+			manager.kill()
+		}
+	})
 }
 
 func TestConnectionOfAContainerPreventsTheRange(t *testing.T) {

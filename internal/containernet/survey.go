@@ -172,7 +172,7 @@ func (d *daemon) answer(ctx context.Context, q question) answer {
 		a.Stopped = inventory.stoppedOn(q.Network)
 		a.Swarm, err = d.Runtime.SwarmRole(ctx)
 		_, taken := d.Runtime.Inspect(ctx, self, Segment{Name: q.Network})
-		err = cmp.Or(inventory.checkSwarm(q.Network, a.Swarm), err, taken)
+		err = cmp.Or(inventory.checkSwarm(q.Network, a.Swarm), err, taken, d.noteSwarm(ctx, inventory))
 	}
 	if len(q.Ranges) > 0 {
 		uses, failed := d.uses()
