@@ -49,16 +49,22 @@ func (d Definition) key() string {
 }
 
 // decodeDefinitions returns the valid definitions, sorted by name. If a name has both an internal and
-// an ordinary definition, the internal one wins. See also internalMarker.
+// an ordinary definition, the network is internal, with the range that version 0.5 sees. See also internalMarker.
 func decodeDefinitions(entries iter.Seq[client.Entry]) []Definition {
 	byName, keys := map[string]Definition{}, map[string]bool{}
 	for e := range entries {
 		keys[e.Key] = true
 		var d Definition
 		valid := json.Unmarshal(e.Value, &d) == nil && e.Key == d.key() && CheckName(d.Name) == nil && d.Range.IsValid()
-		if valid && !byName[d.Name].Internal {
-			byName[d.Name] = d
+		if !valid {
+			continue
 		}
+		other, both := byName[d.Name]
+		if both && d.Internal {
+			d.Range = other.Range
+		}
+		d.Internal = d.Internal || both
+		byName[d.Name] = d
 	}
 	maps.DeleteFunc(byName, func(name string, _ Definition) bool { return !keys[definitionPrefix+name] })
 	return slices.SortedFunc(maps.Values(byName), func(a, b Definition) int { return strings.Compare(a.Name, b.Name) })

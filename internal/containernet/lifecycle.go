@@ -74,9 +74,6 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	if err != nil {
 		return nil, err
 	}
-	if err := finishRemoval(ctx, ks, d.Name); err != nil {
-		return nil, err
-	}
 	q := question{Network: d.Name}
 	switch {
 	case inUse.IsValid():
@@ -108,36 +105,44 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	return f.creationNotes(q, d.Range), putDefinition(ctx, ks, d)
 }
 
-// putDefinition stores d. It writes the marker first, so that finishRemoval leaves a concurrent creation alone.
+// putDefinition stores d. It writes the marker last, because that would revive an earlier internal definition.
 func putDefinition(ctx context.Context, ks client.Keyspace, d Definition) error {
 	o := &client.PutOptions{Durable: true}
-	if d.Internal {
-		if _, err := ks.Put(ctx, definitionPrefix+d.Name, []byte(internalMarker), o); err != nil {
-			return err
-		}
-	}
-	return putJSON(ctx, ks, d.key(), d, o)
-}
-
-// finishRemoval deletes an internal definition without a marker, which a new network with that name would revive.
-func finishRemoval(ctx context.Context, ks client.Keyspace, name string) error {
-	key := Definition{Name: name, Internal: true}.key()
-	if _, err := ks.Get(ctx, key, nil); errors.Is(err, client.ErrNotFound) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	_, err := ks.Get(ctx, definitionPrefix+name, nil)
-	if errors.Is(err, client.ErrNotFound) {
-		_, err = ks.Delete(ctx, key, &client.DeleteOptions{Durable: true})
+	err := putJSON(ctx, ks, d.key(), d, o)
+	if err == nil && d.Internal {
+		_, err = ks.Put(ctx, definitionPrefix+d.Name, []byte(internalMarker), o)
 	}
 	return err
+}
+
+var errPartlyInternal = errors.New("an internal network with this name is partly created or removed")
+
+// checkInternalKeys returns errPartlyInternal if an undefined network has one of the two keys of an
+// internal one. The other key may still arrive, so only "net rm" may free the name.
+func checkInternalKeys(ctx context.Context, c client.Cluster, name string) error {
+	ks, err := c.Keyspace(ctx, HostsKeyspace)
+	if err != nil {
+		return err
+	}
+	key := definitionPrefix + name
+	for e, err := range ks.List(ctx, key, nil) {
+		if err != nil {
+			return err
+		}
+		if e.Key == key+internalSuffix || e.Key == key && string(e.Value) == internalMarker {
+			return fmt.Errorf("%w: %w; pass --internal, or first run 'meshkv net rm %s'", client.ErrConflict, errPartlyInternal, name)
+		}
+	}
+	return nil
 }
 
 func compareDefinition(ctx context.Context, c client.Cluster, d Definition) (hosts []Host, inUse netip.Prefix, exists bool, err error) {
 	hosts, definitions, err := readNamed(ctx, c)
 	if err == nil {
 		exists, err = checkDefinition(d, hosts, definitions)
+	}
+	if err == nil && !exists && !d.Internal {
+		err = checkInternalKeys(ctx, c, d.Name)
 	}
 	return hosts, rangeInUse(hosts, definitions), exists, err
 }
@@ -260,7 +265,7 @@ func undefine(ctx context.Context, c client.Cluster, catalog client.ServiceCatal
 		return nil, err
 	}
 	n, err := FindNetwork(networks, name)
-	if err != nil {
+	if err != nil && !errors.Is(checkInternalKeys(ctx, c, name), errPartlyInternal) {
 		return nil, err
 	}
 	var names []string
@@ -274,7 +279,7 @@ func undefine(ctx context.Context, c client.Cluster, catalog client.ServiceCatal
 	if notes, err = noteStopped(ctx, c, name); err != nil {
 		return nil, err
 	}
-	return notes, deleteDefinition(ctx, c, Definition{Name: name, Internal: n.Internal})
+	return notes, deleteDefinition(ctx, c, name)
 }
 
 // noteStopped names the stopped containers that the removal of a network affects.
@@ -294,14 +299,14 @@ func noteStopped(ctx context.Context, c client.Cluster, network string) (notes [
 
 // deleteDefinition first deletes the marker, or the ordinary definition that an internal one may hide, so that an
 // interruption cannot open the network.
-func deleteDefinition(ctx context.Context, c client.Cluster, d Definition) error {
+func deleteDefinition(ctx context.Context, c client.Cluster, name string) error {
 	ks, err := c.Keyspace(ctx, HostsKeyspace)
 	if err != nil {
 		return err
 	}
-	_, err = ks.Delete(ctx, Definition{Name: d.Name}.key(), &client.DeleteOptions{Durable: true})
-	if err == nil && d.Internal {
-		_, err = ks.Delete(ctx, d.key(), &client.DeleteOptions{Durable: true})
+	_, err = ks.Delete(ctx, definitionPrefix+name, &client.DeleteOptions{Durable: true})
+	if err == nil {
+		_, err = ks.Delete(ctx, definitionPrefix+name+internalSuffix, &client.DeleteOptions{Durable: true})
 	}
 	return err
 }

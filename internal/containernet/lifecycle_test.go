@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -379,8 +380,39 @@ func TestOlderClientRemovesAnInternalNetwork(t *testing.T) {
 		_, err = ks.Delete(t.Context(), "network/named/back", nil) // "net rm" of version 0.5
 		must(t, err)
 		awaitNetworks(t, []*testHost{a, b})
+		must(t, b.removeNetwork("back"))
 		if n, err := b.createAndWait(Definition{Name: "back"}, CreateOptions{}); n.Internal || n.ReadyHosts() != 2 {
 			t.Errorf("got %+v (%v), want an ordinary network", n, err)
 		}
 	})
+}
+
+func TestHalfAnInternalDefinitionKeepsItsName(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, _ *testHost) {
+		ks, err := a.Node.Keyspace(t.Context(), HostsKeyspace)
+		must(t, err)
+		for key, value := range map[string]string{"back": internalMarker, "back.internal": `{"name":"back","range":"10.48.0.0/13","internal":true}`} {
+			_, err = ks.Put(t.Context(), definitionPrefix+key, []byte(value), nil)
+			must(t, err)
+			if err := a.create("back"); !errors.Is(err, client.ErrConflict) {
+				t.Errorf("with only the key %s, got %v, want a conflict", key, err)
+			}
+			must(t, a.removeNetwork("back"))
+		}
+		must(t, a.create("back"))
+	})
+}
+
+func TestRevivedDefinitionHasTheNewRange(t *testing.T) {
+	entries := []client.Entry{
+		{Key: "network/named/a", Value: []byte(`{"name":"a","range":"10.64.0.0/13"}`)},
+		{Key: "network/named/a.internal", Value: []byte(`{"name":"a","range":"10.48.0.0/13","internal":true}`)},
+	}
+	want := []Definition{{"a", netip.MustParsePrefix("10.64.0.0/13"), true}}
+	for range 2 {
+		if got := decodeDefinitions(slices.Values(entries)); !slices.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+		slices.Reverse(entries)
+	}
 }
