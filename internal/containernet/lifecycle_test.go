@@ -416,3 +416,19 @@ func TestRevivedDefinitionHasTheNewRange(t *testing.T) {
 		slices.Reverse(entries)
 	}
 }
+
+func TestAllowedRouteHidesNoConnection(t *testing.T) {
+	database := Use{Prefix: netip.MustParsePrefix("10.50.1.7/32"), What: "the database", Firm: true}
+	lan := Use{Prefix: netip.MustParsePrefix("10.50.0.0/24"), What: "the LAN", Firm: true, MainRoute: true}
+	shop := Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}
+	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
+		b.kill()
+		b.options.AllowedRoutes, b.kernel.uses = []netip.Prefix{lan.Prefix}, []Use{lan, database}
+		joinAll(t, a, b)
+		a.expectRefusal(shop, CreateOptions{}, database.What)
+		b.kernel.with(func() { b.kernel.uses = []Use{lan} })
+		if n, err := a.createAndWait(shop, CreateOptions{Strict: true}); n.ReadyHosts() != 2 {
+			t.Errorf("got %+v (%v), want the network on both hosts", n, err)
+		}
+	})
+}

@@ -63,6 +63,17 @@ func outsideMainRoutes(uses []Use) []Use {
 	})
 }
 
+// relax returns the uses with those in AllowedRoutes neither firm nor main routes: the host accepts a range around them.
+func (p Policy) relax(uses []Use) []Use {
+	uses = slices.Clone(uses)
+	for i, u := range uses {
+		if u.Firm && slices.ContainsFunc(p.AllowedRoutes, u.Prefix.Overlaps) && len(Subtract(u.Prefix, p.AllowedRoutes)) == 0 {
+			uses[i].Firm, uses[i].MainRoute = false, false
+		}
+	}
+	return uses
+}
+
 // memberUses returns the addresses of the members and of the tunnels. A host that reaches one through
 // its default gateway has no overlapping route, and once it is cut off, it may not learn of a removal.
 func memberUses(members []client.Member, hosts []Host) (uses []Use) {
@@ -133,8 +144,8 @@ func checkBlocks(r netip.Prefix, hosts []Host, uses []Use) error {
 
 // checkOwnUses decides whether h can join named networks that already have the range r.
 func (h Host) checkOwnUses(r netip.Prefix, hosts []Host, uses []Use) error {
-	for _, u := range uses {
-		if u.Firm && u.Prefix.Overlaps(r) && len(Subtract(u.Prefix, h.Policy.AllowedRoutes)) > 0 {
+	for _, u := range h.Policy.relax(uses) {
+		if u.Firm && u.Prefix.Overlaps(r) {
 			return fmt.Errorf("%w, or pass --allow-route %v to 'meshkv net run' on this host", rangeConflict(r, u), u.Prefix)
 		}
 	}

@@ -176,7 +176,7 @@ func (d *daemon) answer(ctx context.Context, q question) answer {
 	}
 	if len(q.Ranges) > 0 {
 		uses, failed := d.uses()
-		a.Uses, err = summarize(append(uses, inventory.Subnets...), q.Ranges), cmp.Or(err, failed)
+		a.Uses, err = summarize(append(self.Policy.relax(uses), inventory.Subnets...), q.Ranges), cmp.Or(err, failed)
 	}
 	if err != nil {
 		a.Obstacle, a.SwarmHasName = fmt.Sprintf("%.*v", maxProblemLength, err), errors.Is(err, errSwarmName)
