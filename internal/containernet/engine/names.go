@@ -6,9 +6,13 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/containernet"
 )
+
+// inspectTimeout keeps a container that hangs from delaying the names of the others.
+const inspectTimeout = time.Second
 
 // A nameCache holds the results of namesOf. A host may have hundreds of stopped containers, which are too many to
 // inspect after each event. The keys are those of listedContainer.revision. A map is never modified.
@@ -47,6 +51,8 @@ func (e *engine) Names(ctx context.Context, networks []string) (containernet.Net
 
 // namesOf returns the aliases and the host name of one container on each of its networks.
 func (e *engine) namesOf(ctx context.Context, l listedContainer) (containernet.NetworkNames, error) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
 	var details struct {
 		Config          struct{ Hostname string }
 		NetworkSettings networkSettings
