@@ -58,6 +58,8 @@ type Bridge interface {
 	Isolate(ctx context.Context, h Host) (changes []string, err error)
 	// CloseInternal keeps the internal networks of h closed even without the firewall. Only they depend on its success.
 	CloseInternal(h Host) (changed bool, err error)
+	// CheckInternal returns an error if the kernel lacks what CloseInternal needs. It changes nothing.
+	CheckInternal() error
 	// WatchKernel calls changed once it is watching, and whenever the work of Isolate or
 	// Kernel.Configure may need a repair, until ctx is done.
 	WatchKernel(ctx context.Context, changed func()) error

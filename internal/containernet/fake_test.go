@@ -215,6 +215,11 @@ func (r *fakeRuntime) CloseInternal(Host) (changed bool, err error) {
 	return false, err
 }
 
+func (r *fakeRuntime) CheckInternal() (err error) {
+	r.with(func() { err = r.closeErr })
+	return err
+}
+
 func (r *fakeRuntime) Names(context.Context, []string) (names NetworkNames, err error) {
 	r.with(func() { names = r.names })
 	return names, nil

@@ -74,7 +74,7 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	if err != nil {
 		return nil, err
 	}
-	q := question{Network: d.Name}
+	q := question{Network: d.Name, Internal: d.Internal}
 	switch {
 	case inUse.IsValid():
 		d.Range = inUse

@@ -64,6 +64,8 @@ func TestOrdinaryNetworksNeedNoXFRM(t *testing.T) {
 		h.join()
 		awaitAgreement(t, h)
 		h.runtime.with(func() { h.runtime.closeErr = errors.ErrUnsupported })
+		nodetest.Settle(time.Second)
+		h.expectRefusal(Definition{Name: "back", Internal: true}, CreateOptions{Strict: true}, "unsupported")
 		_, _ = h.createAndWait(Definition{Name: "back", Internal: true}, CreateOptions{}) // the runtime's networks show the result
 		must(t, h.create("shop"))
 		nodetest.Settle(2 * repairInterval)

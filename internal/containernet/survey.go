@@ -29,9 +29,10 @@ const (
 )
 
 type question struct {
-	Network string         `json:"network,omitempty"` // the name that is about to be taken or freed
-	Ranges  []netip.Prefix `json:"ranges,omitempty"`  // in which addresses are about to be taken
-	Hosts   []string       `json:"hosts,omitempty"`   // that should answer; default: all
+	Network  string         `json:"network,omitempty"`  // the name that is about to be taken or freed
+	Internal bool           `json:"internal,omitempty"` // as in Definition
+	Ranges   []netip.Prefix `json:"ranges,omitempty"`   // in which addresses are about to be taken
+	Hosts    []string       `json:"hosts,omitempty"`    // that should answer; default: all
 }
 
 func (q question) asks(host string) bool { return len(q.Hosts) == 0 || slices.Contains(q.Hosts, host) }
@@ -173,6 +174,9 @@ func (d *daemon) answer(ctx context.Context, q question) answer {
 		a.Swarm, err = d.Runtime.SwarmRole(ctx)
 		_, taken := d.Runtime.Inspect(ctx, self, Segment{Name: q.Network})
 		err = cmp.Or(inventory.checkSwarm(q.Network, a.Swarm), err, taken, d.noteSwarm(ctx, inventory))
+	}
+	if q.Internal {
+		err = cmp.Or(err, d.Bridge.CheckInternal())
 	}
 	if len(q.Ranges) > 0 {
 		uses, failed := d.uses()

@@ -46,13 +46,27 @@ func (linux) CloseInternal(h containernet.Host) (changed bool, err error) {
 	return installEgressBlocks(egressBlocks(h))
 }
 
+// CheckInternal implements containernet.Bridge.
+func (linux) CheckInternal() error {
+	_, err := listXFRMPolicies()
+	return err
+}
+
+func listXFRMPolicies() ([]netlink.XfrmPolicy, error) {
+	policies, err := dump(func() ([]netlink.XfrmPolicy, error) { return netlink.XfrmPolicyList(unix.AF_INET) })
+	if err != nil {
+		return nil, fmt.Errorf("list XFRM policies: %w; load the module xfrm_user", err)
+	}
+	return policies, nil
+}
+
 // installEgressBlocks adds the missing blocks, and deletes the obsolete ones.
 func installEgressBlocks(want []egressBlock) (changed bool, err error) {
-	policies, err := dump(func() ([]netlink.XfrmPolicy, error) { return netlink.XfrmPolicyList(unix.AF_INET) })
+	policies, err := listXFRMPolicies()
 	if unavailable(err) && len(want) == 0 {
 		return false, nil
 	} else if err != nil {
-		return false, fmt.Errorf("list XFRM policies: %w; load the module xfrm_user", err)
+		return false, err
 	}
 	var have []egressBlock
 	for _, p := range policies {
