@@ -19,7 +19,9 @@ const (
 	// rosterFile holds the roster in the state directory.
 	rosterFile = "peers.json"
 	// rosterFormat is the format of that file. Version 0.4 writes no number, and ignores the fields that it lacks.
-	rosterFormat = 2
+	rosterFormat = 3
+	// safeRosterFormat is the number that a host writes. Version 0.5 rejects a higher one, but can safely ignore the newer fields.
+	safeRosterFormat = 2
 )
 
 // A roster decides which records a host acts on, and is stored so that the host can restore
@@ -45,7 +47,7 @@ type owner struct {
 
 // loadRoster reads the roster in dir. It returns an empty one if there is none, and with an error.
 func loadRoster(dir string) (*roster, error) {
-	r := &roster{Format: rosterFormat, Owners: map[netip.Prefix]owner{}}
+	r := &roster{Format: safeRosterFormat, Owners: map[netip.Prefix]owner{}}
 	stored := roster{Format: rosterFormat}
 	text, err := os.ReadFile(filepath.Join(dir, rosterFile))
 	if err == nil {
@@ -55,7 +57,7 @@ func loadRoster(dir string) (*roster, error) {
 		return r, fmt.Errorf("%s has format %d, which a newer version of meshkv wrote", rosterFile, stored.Format)
 	}
 	if err == nil && stored.Owners != nil {
-		*r, r.Format = stored, rosterFormat
+		*r, r.Format = stored, safeRosterFormat
 		r.Hosts = slices.DeleteFunc(r.Hosts, func(h Host) bool { return !h.valid() })
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = nil

@@ -40,10 +40,10 @@ func checkReleasedRoster(t *testing.T, dir string, networks int) {
 
 func TestRosterOfNewerVersion(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, rosterFile), []byte(`{"format":3,"owners":{"10.42.0.0/24":{"name":"n1"}}}`), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, rosterFile), []byte(`{"format":4,"owners":{"10.42.0.0/24":{"name":"n1"}}}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r, err := loadRoster(dir); err == nil || !strings.Contains(err.Error(), "format 3") || len(r.Owners) > 0 {
+	if r, err := loadRoster(dir); err == nil || !strings.Contains(err.Error(), "format 4") || len(r.Owners) > 0 {
 		t.Errorf("got %+v, %v; want an empty roster and an error that names the format", r, err)
 	}
 }

@@ -68,6 +68,7 @@ var formats = []format{
 		json: []string{"internal/services.storedDefinition"}},
 	{name: "net-state", number: "internal/containernet.stateFormat", json: []string{"internal/containernet.State"}},
 	{name: "net-names", number: "internal/containernet.ownNamesFormat", json: []string{"internal/containernet.storedOwnNames"}},
+	{name: "net-networks", number: "internal/containernet.ownNetworksFormat", json: []string{"internal/containernet.storedOwnNetworks"}},
 	{name: "net-published", number: "internal/containernet.publishedFormat", json: []string{"internal/containernet.publishedNames"}},
 	{name: "net-peers", number: "internal/containernet.rosterFormat", json: []string{"internal/containernet.roster"}},
 	{name: "files-push", number: "internal/cli/files/plan.LinkFormat",
@@ -119,7 +120,7 @@ var formats = []format{
 	{name: "service-record", number: replicated, json: []string{"internal/services.record"}},
 	{name: "consul-session", number: replicated, json: []string{"internal/endpoint/consul.sessionInfo"}},
 	{name: "consul-prefix", number: replicated, json: []string{"internal/format/consulmount.Mount", "internal/format/consulmount.Fence"}},
-	{name: "net-records", number: replicated, json: []string{"internal/containernet.Host", "internal/containernet.Tunnel", "internal/containernet.definitionRecord",
+	{name: "net-records", number: replicated, json: []string{"internal/containernet.Host", "internal/containernet.Tunnel", "internal/containernet.Definition",
 		"internal/containernet.question", "internal/containernet.answer"}},
 }
 
