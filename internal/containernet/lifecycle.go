@@ -98,7 +98,7 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	if inUse.IsValid() {
 		d.Range = inUse
 	} else if len(q.Ranges) > 0 {
-		if d.Range, err = f.selectRange(q.Ranges, hosts, o.Strict); err != nil {
+		if d.Range, err = chooseRange(q.Ranges, hosts, f.uses()); err != nil {
 			return nil, NotCreatedError{err, f.status(d)}
 		}
 	}
@@ -200,20 +200,6 @@ func (f findings) silentClaims(hosts []Host, network string) (obstacles []string
 		}
 	}
 	return obstacles
-}
-
-// selectRange returns a range that suits all hosts. If there is none, and strict is false, it accepts
-// one that conflicts only within routes of the hosts' main tables. A host rejects the range while it has such a route.
-func (f findings) selectRange(candidates []netip.Prefix, hosts []Host, strict bool) (netip.Prefix, error) {
-	chosen, conflict := chooseRange(candidates, hosts, f.uses())
-	if conflict == nil || strict {
-		return chosen, conflict
-	}
-	f.answers = slices.Clone(f.answers)
-	for i, a := range f.answers {
-		f.answers[i].Uses = outsideMainRoutes(a.Uses)
-	}
-	return chooseRange(candidates, hosts, f.uses())
 }
 
 // lacksManager reports whether a worker of a Swarm has answered, but no manager.

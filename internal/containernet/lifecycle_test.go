@@ -136,11 +136,6 @@ func TestHostRetriesAFailedCreation(t *testing.T) {
 			h.runtime.with(func() { h.runtime.down = true })
 			return func() { h.runtime.with(func() { h.runtime.down = false }) }
 		},
-		"the LAN": func(h *testHost) func() {
-			lan := Use{Prefix: netip.MustParsePrefix("10.48.0.0/24"), What: "the LAN", Firm: true, MainRoute: true}
-			h.kernel.with(func() { h.kernel.uses = []Use{lan, useOf("10.48.0.7/32")} })
-			return func() { h.kernel.with(func() { h.kernel.uses = nil }) }
-		},
 		"no answer": func(h *testHost) func() { // the record of the stopped daemon keeps an outdated problem
 			h.runtime.with(func() { h.runtime.down = true })
 			nodetest.Settle(2 * runtimeInterval)
@@ -360,13 +355,11 @@ func TestSwarmRegainsItsName(t *testing.T) {
 	})
 }
 
-func TestConnectionOfAContainerPreventsTheRange(t *testing.T) {
-	database := Use{Prefix: netip.MustParsePrefix("10.50.0.7/32"), What: "the database", Firm: true}
-	lan := Use{Prefix: netip.MustParsePrefix("10.52.0.0/24"), What: "the LAN", Firm: true, MainRoute: true}
+func TestFirmUsePreventsTheRange(t *testing.T) {
 	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
-		for _, uses := range [][]Use{{database}, {lan, database}} {
-			b.kernel.with(func() { b.kernel.uses = uses })
-			a.expectRefusal(Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}, CreateOptions{}, database.What)
+		for what, prefix := range map[string]string{"a route into a block": "10.48.0.0/16", "a container's connection": "10.50.0.7/32"} {
+			b.kernel.with(func() { b.kernel.uses = []Use{{Prefix: netip.MustParsePrefix(prefix), What: what, Firm: true}} })
+			a.expectRefusal(Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}, CreateOptions{}, what)
 		}
 	})
 }
@@ -419,7 +412,7 @@ func TestRevivedDefinitionHasTheNewRange(t *testing.T) {
 
 func TestAllowedRouteHidesNoConnection(t *testing.T) {
 	database := Use{Prefix: netip.MustParsePrefix("10.50.1.7/32"), What: "the database", Firm: true}
-	lan := Use{Prefix: netip.MustParsePrefix("10.50.0.0/24"), What: "the LAN", Firm: true, MainRoute: true}
+	lan := Use{Prefix: netip.MustParsePrefix("10.50.0.0/24"), What: "the LAN", Firm: true}
 	shop := Definition{Name: "shop", Range: testNetwork.defaultNamedRange()}
 	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
 		b.kill()

@@ -17,8 +17,6 @@ type Use struct {
 	// Firm means that the whole second range must avoid the addresses, and not only its allocated
 	// blocks. That applies to members, the routes of the main table, and the connections of containers.
 	Firm bool `json:"firm,omitempty"`
-	// MainRoute marks a route of the main table. Unlike a connection, it lasts as long as the addresses are needed.
-	MainRoute bool `json:"main_route,omitempty"`
 	// Closed marks a connection that may have ended.
 	Closed bool `json:"-"`
 }
@@ -34,7 +32,7 @@ func summarize(uses []Use, ranges []netip.Prefix) []Use {
 		seen := map[Use]bool{}
 		for _, u := range uses {
 			u.Prefix = netip.PrefixFrom(u.Prefix.Addr(), min(bits, u.Prefix.Bits())).Masked()
-			if key := (Use{Prefix: u.Prefix, Firm: u.Firm, MainRoute: u.MainRoute}); !seen[key] {
+			if key := (Use{Prefix: u.Prefix, Firm: u.Firm}); !seen[key] {
 				seen[key] = true
 				wider = append(wider, u)
 			}
@@ -54,21 +52,12 @@ func useIn(p netip.Prefix, uses []Use) (Use, bool) {
 	return uses[i], true
 }
 
-// outsideMainRoutes returns the uses of one host that no route of its main table covers.
-func outsideMainRoutes(uses []Use) []Use {
-	return slices.DeleteFunc(slices.Clone(uses), func(u Use) bool {
-		return slices.ContainsFunc(uses, func(route Use) bool {
-			return route.MainRoute && route.Prefix.Bits() <= u.Prefix.Bits() && route.Prefix.Overlaps(u.Prefix)
-		})
-	})
-}
-
-// relax returns the uses with those in AllowedRoutes neither firm nor main routes: the host accepts a range around them.
+// relax returns the uses with those in AllowedRoutes no longer firm: the host accepts a range around them.
 func (p Policy) relax(uses []Use) []Use {
 	uses = slices.Clone(uses)
 	for i, u := range uses {
 		if u.Firm && slices.ContainsFunc(p.AllowedRoutes, u.Prefix.Overlaps) && len(Subtract(u.Prefix, p.AllowedRoutes)) == 0 {
-			uses[i].Firm, uses[i].MainRoute = false, false
+			uses[i].Firm = false
 		}
 	}
 	return uses

@@ -54,7 +54,7 @@ func foreignRoutes(keep func(netlink.Route) bool) (uses []containernet.Use, err 
 			continue
 		}
 		inMain := r.Table == unix.RT_TABLE_MAIN
-		u := containernet.Use{Prefix: dst, What: "the route to " + dst.String(), Firm: inMain, MainRoute: inMain}
+		u := containernet.Use{Prefix: dst, What: "the route to " + dst.String(), Firm: inMain}
 		if device != "" {
 			u.What += " on " + device
 		}
