@@ -185,22 +185,29 @@ func (v peerScanner) flows() error {
 	if err != nil && !unavailable(err) {
 		return fmt.Errorf("list tracked connections: %w", err)
 	}
-	strict, widestRange := hasStrictFilter(), net.CIDRMask(11, 32)
+	strict := hasStrictFilter()
 	for _, f := range flows {
-		tcp, ok := f.ProtoInfo.(*netlink.ProtoInfoTCP)
-		if ok && (tcp.State < flowEstablished || tcp.State > flowTimeWait) || f.Forward.Protocol == unix.IPPROTO_ICMP {
-			continue
-		}
-		from, to, closed := f.Forward.SrcIP, f.Reverse.SrcIP, !ok || tcp.State != flowEstablished
-		switch {
-		case v.isOwn(f.Forward.DstIP): // see addDeadEnds for a published port
-			v.visit(from, strict && !v.isOwn(to), closed)
-		case v.isOwn(f.Reverse.DstIP): // a container loses the whole range
-			v.visit(to, !v.isOwn(from), closed)
-		case to.Equal(f.Forward.DstIP) && !from.Mask(widestRange).Equal(to.Mask(widestRange)): // the host is a router
-			v.visit(from, false, closed)
-			v.visit(to, false, closed)
-		}
+		v.flow(f, strict)
 	}
 	return nil
+}
+
+// flow visits the peers of one tracked connection. strict is the result of hasStrictFilter.
+func (v peerScanner) flow(f *netlink.ConntrackFlow, strict bool) {
+	tcp, ok := f.ProtoInfo.(*netlink.ProtoInfoTCP)
+	if ok && (tcp.State < flowEstablished || tcp.State > flowTimeWait) || f.Forward.Protocol == unix.IPPROTO_ICMP {
+		return
+	}
+	from, to, closed := f.Forward.SrcIP, f.Reverse.SrcIP, !ok || tcp.State != flowEstablished
+	widestRange := net.CIDRMask(11, 32)
+	switch {
+	case v.isOwn(f.Forward.DstIP): // see addDeadEnds for a published port
+		v.visit(from, strict && !v.isOwn(to), closed)
+	case v.isOwn(f.Reverse.DstIP): // a container loses the whole range
+		v.visit(to, !v.isOwn(from), closed)
+	case !to.IsGlobalUnicast(): // such as the IGMP reports of a bridge
+	case to.Equal(f.Forward.DstIP) && !from.Mask(widestRange).Equal(to.Mask(widestRange)): // the host is a router
+		v.visit(from, false, closed)
+		v.visit(to, false, closed)
+	}
 }
