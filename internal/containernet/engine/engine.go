@@ -175,6 +175,8 @@ func (e *engine) Inspect(ctx context.Context, _ containernet.Host, s containerne
 		return fmt.Errorf("the %s network %s %s; remove its containers, including stopped ones, and run '%[1]s network rm %[2]s', and 'meshkv net run' creates it again", e.spec.Kind, n.Name, what)
 	}
 	switch {
+	case n.Labels[ownerLabel] == "" && !s.Shared():
+		return true, fmt.Errorf("the %s network %s was not created by meshkv; use another name, or run '%[1]s network rm %[2]s' if you no longer need it", e.spec.Kind, n.Name)
 	case n.Labels[ownerLabel] == "":
 		return true, mismatch("was not created by meshkv")
 	case s.Subnet.IsValid() && (len(n.IPAM.Config) == 0 || n.IPAM.Config[0].Subnet != s.Subnet.String()):
