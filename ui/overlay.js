@@ -65,13 +65,15 @@ export const useHosts = (name = '') => usePolled({ hosts: /** @type {NetworkHost
 })
 
 /** Polls the names of the networks, and the containers. Either is null until it is known. */
-const useNetworks = () => usePolled({ names: /** @type {string[] | null} */ (null), containers: /** @type {Instance[] | null} */ (null) }, '', async (signal) => {
+const useNetworks = () => usePolled({ names: /** @type {string[] | null} */ (null), internal: /** @type {string[]} */ ([]), containers: /** @type {Instance[] | null} */ (null) }, '', async (signal) => {
   const prefix = 'network/named/'
-  const names = [sharedNetwork]
-  for await (const entry of stream(`keys/${keyspace}?prefix=${prefix}&limit=${maxHosts}`, signal)) names.push(`${entry.key}`.slice(prefix.length).replace(/\.internal$/, ''))
+  const keys = [sharedNetwork]
+  for await (const entry of stream(`keys/${keyspace}?prefix=${prefix}&limit=${maxHosts}`, signal)) keys.push(`${entry.key}`.slice(prefix.length))
+  const names = [...new Set(keys)].filter((key) => !key.endsWith('.internal'))
+  const internal = names.filter((name) => keys.includes(`${name}.internal`))
   /** @type {Instance[] | null} */
   const instances = showsServices() ? (await request('instances?tag=container', { signal })).instances : null
-  return { names: [...new Set(names)], containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
+  return { names, internal, containers: instances && instances.filter((i) => i.service.id.startsWith('meshkv-net:')) }
 })
 
 /** @param {NetworkHost} host */
@@ -85,8 +87,8 @@ function stateOf(host) {
 /** The columns after the name. A node's page shows the same facts. @type {Column<NetworkHost>[]} */
 export const hostColumns = [
   { title: 'Status', class: 'wide', cell: stateOf },
-  { title: 'Subnet', cell: (h) => html`<${Text} value=${h.subnet} />` },
-  { title: 'Underlay address', cell: (h) => html`<${Text} value=${h.underlay} />` },
+  { title: 'Subnet', class: 'address', cell: (h) => html`<${Text} value=${h.subnet} />` },
+  { title: 'Underlay address', class: 'address', cell: (h) => html`<${Text} value=${h.underlay} />` },
   { title: 'Runtime', cell: (h) => h.runtime ? html`<${Text} value=${h.runtime} />` : dash },
   { title: 'MTU', class: 'number', cell: (h) => html`<${Text} value=${h.mtu} />` },
 ]
@@ -127,7 +129,7 @@ const networkSpec = {
   hint: 'Network or container',
   columns: [
     { title: 'Network', cell: (n) => html`<${Text} value=${n.name} />` },
-    { title: 'Kind', cell: (n) => n.name === sharedNetwork ? 'shared' : 'isolated' },
+    { title: 'Kind', cell: (n) => n.name === sharedNetwork ? 'shared' : n.internal ? 'internal' : 'isolated' },
     { title: 'Status', cell: (n) => html`<${State} level=${networkStatus(n) === 'ready' ? 'good' : 'warn'}>${n.removed ? 'removed, but still' : 'ready'} on ${n.ready} of ${plural(n.hosts, 'host')}<//>` },
     { title: 'Containers', class: 'wide', cell: containersOf },
   ],
@@ -139,11 +141,11 @@ const networkSpec = {
 
 /** @param {{hosts: NetworkHost[]}} props */
 function Networks({ hosts }) {
-  const { names, containers, error } = useNetworks()
+  const { names, internal, containers, error } = useNetworks()
   if (!names) return html`<${Alert} value=${error} />`
   const bound = hosts.flatMap((h) => h.networks.map((n) => ({ ...n, ready: n.ready && (isAlive(h.name) || !names.includes(n.name)) })))
   const networks = [...new Set([...names, ...bound.map((b) => b.name)])].map((name) => ({
-    name, removed: !names.includes(name), hosts: hosts.length, ready: bound.filter((b) => b.name === name && b.ready).length,
+    name, internal: internal.includes(name), removed: !names.includes(name), hosts: hosts.length, ready: bound.filter((b) => b.name === name && b.ready).length,
     containers: containers && containers.filter((i) => (i.service.meta?.network ?? sharedNetwork) === name),
   }))
   return html`<${Section} id="container-networks" title="Networks and containers" note=${plural(networks.length, 'network')}>

@@ -89,7 +89,7 @@ type Replica = {name: string, role: string, local?: KeyspaceStatus, strong?: Str
 
 // overlay.js
 type NetworkHost = {name: string, range: string, subnet: string, underlay: string, mtu: string, runtime: string, problems: string[], networks: {name: string, ready: boolean}[]}
-type ContainerNetwork = {name: string, removed: boolean, ready: number, hosts: number, containers: Instance[] | null}
+type ContainerNetwork = {name: string, internal: boolean, removed: boolean, ready: number, hosts: number, containers: Instance[] | null}
 
 // problems.js
 /** One entry of the list, which stands for several problems if it has a count. */

@@ -143,6 +143,7 @@ try {
   await majority[1].send('POST', 'local/checks/service:web-3', '{"status":"critical","output":"the database is unreachable\\n<img src=x>"}')
   const host = { name: 'host-1', network: { range: '10.42.0.0/16' }, subnet: '10.42.0.0/24', underlay: '192.0.2.1', mtu: 1450, runtime: 'docker', problems: ['<b>DNS</b>'], named: { networks: [{ name: 'shop', ready: true }] } }
   await node.send('PUT', 'kv/overlay/network/named/shop', '{}')
+  for (const key of ['back', 'back.internal']) await node.send('PUT', `kv/overlay/network/named/${key}`, '{}')
   await node.send('PUT', 'local/services/meshkv-net:shop-db-1.shop.meshkv', '{"name":"shop-db-1.shop.meshkv","address":"10.48.0.2","tags":["container"],"meta":{"network":"shop"}}')
   await node.send('PUT', 'kv/overlay/hosts/host-1', JSON.stringify(host))
   const session = await node.send('POST', 'session/jobs', '{"ttl":"1h"}')
@@ -163,6 +164,7 @@ try {
       await row(page, /^host-2 .* 127\.0\.0\.1:\d+ server zone-2 \S+ [\d.]+ (s|min) [\d.]+ MiB [\d.]+ \w+ [\d.]+ \w+$/)
       await row(page, /^host-1 1 problem <b>DNS<\/b> 10\.42\.0\.0\/24 192\.0\.2\.1 docker 1450$/)
       await row(page, /^shop isolated ready on 1 of 1 host shop-db-1 on host-1 ?, 10\.48\.0\.2$/)
+      await row(page, /^back internal ready on 0 of 1 host/)
     },
     'keys/config': async (page) => {
       await page.getByRole('button', { name: 'db/ 1 conflict 2 keys' }).waitFor()
