@@ -87,8 +87,8 @@ function stateOf(host) {
 /** The columns after the name. A node's page shows the same facts. @type {Column<NetworkHost>[]} */
 export const hostColumns = [
   { title: 'Status', class: 'wide', cell: stateOf },
-  { title: 'Subnet', class: 'address', cell: (h) => html`<${Text} value=${h.subnet} />` },
-  { title: 'Underlay address', class: 'address', cell: (h) => html`<${Text} value=${h.underlay} />` },
+  { title: 'Subnet', cell: (h) => html`<span class="address"><${Text} value=${h.subnet} /></span>` },
+  { title: 'Underlay address', cell: (h) => html`<span class="address"><${Text} value=${h.underlay} /></span>` },
   { title: 'Runtime', cell: (h) => h.runtime ? html`<${Text} value=${h.runtime} />` : dash },
   { title: 'MTU', class: 'number', cell: (h) => html`<${Text} value=${h.mtu} />` },
 ]
