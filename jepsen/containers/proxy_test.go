@@ -44,7 +44,7 @@ func (h *host) makeHealthy(name string) {
 }
 
 // startProxy runs one of this machine's programs in a container on two networks, and publishes its port 80.
-func (h *host) startProxy(program, port, config, args string) *visitor {
+func (h *host) startProxy(program, port, config, args string) *webClient {
 	path, err := exec.LookPath(program)
 	must(h.t, err)
 	must(h.t, os.WriteFile(h.path("/var/lib/"+program+".yml"), []byte(config), 0o644))
@@ -58,15 +58,15 @@ func (h *host) startProxy(program, port, config, args string) *visitor {
 	if h.runtime == containernet.Podman { // which chooses among its default routes at random
 		h.run("podman", "exec", program, "/bin/busybox", "ip", "route", "replace", "default", "via", h.segment("blog").Gateway().String())
 	}
-	v := &visitor{name: program, pages: map[string]int{}}
+	v := &webClient{name: program, pages: map[string]int{}}
 	var wg sync.WaitGroup
 	h.t.Cleanup(wg.Wait)
 	wg.Go(func() { v.visit(h.t.Context(), h.site.outside, "http://"+h.addr.String()+":"+port) })
 	return v
 }
 
-// A visitor keeps requesting the shop's page from a proxy.
-type visitor struct {
+// A webClient keeps requesting the shop's page from a proxy.
+type webClient struct {
 	name string
 
 	mu       sync.Mutex     // protects the fields below
@@ -74,7 +74,7 @@ type visitor struct {
 	failures []string       // since the last call of takeFailures
 }
 
-func (v *visitor) visit(ctx context.Context, from netlab.Namespace, address string) {
+func (v *webClient) visit(ctx context.Context, from netlab.Namespace, address string) {
 	browser := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{DialContext: from.DialContext, DisableKeepAlives: true}}
 	request, _ := http.NewRequestWithContext(ctx, "GET", address, nil) // the address is valid
 	for request.Host = "shop.example.com"; wait.Sleep(ctx, 50*time.Millisecond) == nil; {
@@ -102,17 +102,17 @@ func fetchPage(browser *http.Client, request *http.Request) (string, error) {
 	return strings.TrimSpace(string(body)), err
 }
 
-func (v *visitor) takeFailures() (failures []string) {
+func (v *webClient) takeFailures() (failures []string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	failures, v.failures = v.failures, nil
 	return failures
 }
 
-// limitFailures checks how many requests of each visitor have failed since the last call.
-func limitFailures(t *testing.T, visitors []*visitor, phase string, limit int) {
+// limitFailures checks how many requests of each webClient have failed since the last call.
+func limitFailures(t *testing.T, webClients []*webClient, phase string, limit int) {
 	t.Helper()
-	for _, v := range visitors {
+	for _, v := range webClients {
 		failures := v.takeFailures()
 		report := t.Logf
 		if len(failures) > limit {
@@ -124,16 +124,16 @@ func limitFailures(t *testing.T, visitors []*visitor, phase string, limit int) {
 	}
 }
 
-func (v *visitor) seen() map[string]int {
+func (v *webClient) seen() map[string]int {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return maps.Clone(v.pages)
 }
 
-// awaitPages waits until each visitor has received a page that many more times.
-func awaitPages(t *testing.T, visitors []*visitor, page string, count int) {
+// awaitPages waits until each webClient has received a page that many more times.
+func awaitPages(t *testing.T, webClients []*webClient, page string, count int) {
 	t.Helper()
-	for _, v := range visitors {
+	for _, v := range webClients {
 		before := v.seen()[page]
 		await(t, func() error {
 			if seen := v.seen(); seen[page] < before+count {
@@ -144,7 +144,7 @@ func awaitPages(t *testing.T, visitors []*visitor, page string, count int) {
 	}
 }
 
-// The limits for the failed requests of a visitor.
+// The limits for the failed requests of a webClient.
 const (
 	inFlight  = 1 // a replica that is killed takes its current request with it
 	proxyDown = math.MaxInt
@@ -164,26 +164,26 @@ func TestGuideProxies(t *testing.T) {
 				h.startReplica("old-" + h.name)
 				h.makeHealthy("old-" + h.name)
 			}
-			visitors := []*visitor{
+			webClients := []*webClient{
 				front.startProxy("nginx", "80", "daemon off; pid /pid; events {} http { access_log off;"+recipes[1]+"}", "-e stderr -c /config.yml"),
 				front.startProxy("traefik", "81", recipes[2], "--global.checknewversion=false --global.sendanonymoususage=false --providers.file.filename=/config.yml"),
 			}
-			awaitPages(t, visitors, "old-h1", 1)
-			limitFailures(t, visitors, "before the proxy has started", proxyDown)
+			awaitPages(t, webClients, "old-h1", 1)
+			limitFailures(t, webClients, "before the proxy has started", proxyDown)
 			for _, h := range front.site.hosts {
-				awaitPages(t, visitors, "old-"+h.name, 1)
+				awaitPages(t, webClients, "old-"+h.name, 1)
 				h.startReplica("new-" + h.name)
-				awaitPages(t, visitors, "old-"+h.name, 20)
+				awaitPages(t, webClients, "old-"+h.name, 20)
 				h.makeHealthy("new-" + h.name)
-				awaitPages(t, visitors, "new-"+h.name, 1)
-				limitFailures(t, visitors, "while a replica starts", 0)
+				awaitPages(t, webClients, "new-"+h.name, 1)
+				limitFailures(t, webClients, "while a replica starts", 0)
 				h.run(runtime, "stop", "old-"+h.name)
-				awaitPages(t, visitors, "new-"+h.name, 20)
-				limitFailures(t, visitors, "while a replica stops", inFlight)
+				awaitPages(t, webClients, "new-"+h.name, 20)
+				limitFailures(t, webClients, "while a replica stops", inFlight)
 			}
-			rebootBackend(t, front, back, visitors)
-			rebootProxy(t, front, visitors)
-			for _, v := range visitors {
+			rebootBackend(t, front, back, webClients)
+			rebootProxy(t, front, webClients)
+			for _, v := range webClients {
 				seen := v.seen()
 				t.Log(v.name, seen)
 				if seen["starting"]+seen["admin"] > 0 {
@@ -211,10 +211,10 @@ func (h *host) rebootAndSwap(whileOff func()) netip.Addr {
 	return addr
 }
 
-func rebootBackend(t *testing.T, front, back *host, visitors []*visitor) {
+func rebootBackend(t *testing.T, front, back *host, webClients []*webClient) {
 	addr := back.rebootAndSwap(func() {
-		awaitPages(t, visitors, "new-h1", 2)
-		limitFailures(t, visitors, "while the other host loses power", inFlight)
+		awaitPages(t, webClients, "new-h1", 2)
+		limitFailures(t, webClients, "while the other host loses power", inFlight)
 	})
 	// The agent brings the old names back, and is then too slow to take the new ones.
 	back.startAgent()
@@ -224,22 +224,22 @@ func rebootBackend(t *testing.T, front, back *host, visitors []*visitor) {
 	time.Sleep(6 * time.Second) // the daemon restores the tunnel without its agent
 	back.startAgent()
 	front.awaitPing("nginx", "admin.shop.meshkv", pingReplied)
-	awaitPages(t, visitors, "new-h1", 20)
+	awaitPages(t, webClients, "new-h1", 20)
 	back.makeHealthy("new-h2")
-	awaitPages(t, visitors, "new-h2", 1)
-	limitFailures(t, visitors, "while the other host boots", 0)
+	awaitPages(t, webClients, "new-h2", 1)
+	limitFailures(t, webClients, "while the other host boots", 0)
 }
 
 // rebootProxy starts the proxies before meshkv, as a restart policy does.
-func rebootProxy(t *testing.T, front *host, visitors []*visitor) {
+func rebootProxy(t *testing.T, front *host, webClients []*webClient) {
 	front.rebootAndSwap(func() {})
 	front.run(front.runtime, "start", "nginx", "traefik")
 	front.startAgent()
 	front.startDaemon()
-	awaitPages(t, visitors, "new-h2", 1)
-	limitFailures(t, visitors, "while the proxy's host is down", proxyDown)
-	awaitPages(t, visitors, "new-h2", 20)
+	awaitPages(t, webClients, "new-h2", 1)
+	limitFailures(t, webClients, "while the proxy's host is down", proxyDown)
+	awaitPages(t, webClients, "new-h2", 20)
 	front.makeHealthy("new-h1")
-	awaitPages(t, visitors, "new-h1", 20)
-	limitFailures(t, visitors, "after the proxy's host has booted", 0)
+	awaitPages(t, webClients, "new-h1", 20)
+	limitFailures(t, webClients, "after the proxy's host has booted", 0)
 }
