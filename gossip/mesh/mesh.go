@@ -397,13 +397,17 @@ func (m *Mesh) Leave(ctx context.Context) error {
 	}
 }
 
-// markLeft records that this node is leaving, and returns the address of any linked peer.
+// markLeft records that this node is leaving, and returns the address of the linked peer that has sent
+// data last. A dial of a silent peer could use up the time for the announcement.
 func (m *Mesh) markLeft() (peer string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.roster.left, m.me.Status = true, StatusLeft
+	var latest time.Time
 	for _, l := range m.byName {
-		return l.Peer.Addr
+		if at := l.Heard(); !at.Before(latest) {
+			peer, latest = l.Peer.Addr, at
+		}
 	}
-	return ""
+	return peer
 }
