@@ -5,7 +5,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -237,13 +236,8 @@ func TestOutlineAgreesWithKey(t *testing.T) {
 		for range rapid.IntRange(1, 10).Draw(t, "writes") {
 			w := writes[rapid.IntRange(0, len(writes)-1).Draw(t, "write")]
 			choice := rapid.SampledFrom([]Choice{Selected, Unselected}).Draw(t, "choice")
-			before, older := whole.String(), len(whole.steps)
 			_ = whole.try(choice, w) // a write of the wrong type changes nothing
 			_ = outlined.try(choice, w)
-			rewrote := len(whole.steps) > older && whole.String() == before && slices.ContainsFunc(whole.steps[0].Removed, isElement)
-			if choice == Selected && rewrote && strings.Contains(before, "until") {
-				t.Skip("an outline takes a rewritten element for a change, and so keeps a renewed deadline; see lastDeadline")
-			}
 		}
 		whole.nowMs, outlined.nowMs = 2000, 2000
 		want, got := whole.undo(), outlined.undo()
