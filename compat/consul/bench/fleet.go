@@ -36,11 +36,14 @@ type fleetRun struct {
 
 // compareFleets runs the fleet benchmark, also on the binary of the flag -base.
 func compareFleets() error {
-	var others []contender
-	if *base != "" {
-		others = append(others, contender{"base", func() ([]figure, error) { return fleet(testbed.Meshkv, *base) }})
+	all := products(func(p testbed.Product) ([]figure, error) { return fleet(p, "") })
+	if *secured {
+		all = all[:1] // the test bed runs Consul only without TLS
 	}
-	return compare(func(p testbed.Product) ([]figure, error) { return fleet(p, "") }, others...)
+	if *base != "" {
+		all = append(all, contender{"base", func() ([]figure, error) { return fleet(testbed.Meshkv, *base) }})
+	}
+	return compare(all)
 }
 
 // fleet starts a large cluster, takes it through its daily events, and stops it. binary is empty

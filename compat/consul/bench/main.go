@@ -30,7 +30,7 @@ var (
 	services  = flag.Int("services", 1000, "services of the scale benchmark; each has 10 instances and 2 blocking queries")
 	fleetSize = flag.Int("agents", 100, "agents of the fleet benchmark, including three servers")
 	base      = flag.String("base", "", "absolute path of another meshkv binary, such as a release, that fleet runs too")
-	secured   = flag.Bool("secured", false, "run meshkv with TLS and access tokens in the fleet benchmark")
+	secured   = flag.Bool("secured", false, "run meshkv with TLS and access tokens in the fleet benchmark, and omit Consul")
 	picture   = flag.String("svg", "", "file in which outage draws its result")
 )
 
@@ -49,9 +49,9 @@ const writer, reader = 3, 4
 func main() {
 	flag.Parse()
 	run := map[string]func() error{
-		"latency": func() error { return compare(onFiveNodes(latency)) },
-		"scale":   func() error { return compare(onFiveNodes(scale)) },
-		"dns":     func() error { return compare(onFiveNodes(dnsRate)) },
+		"latency": func() error { return compare(products(onFiveNodes(latency))) },
+		"scale":   func() error { return compare(products(onFiveNodes(scale))) },
+		"dns":     func() error { return compare(products(onFiveNodes(dnsRate))) },
 		"fleet":   compareFleets,
 		"outage":  func() error { return outage(*picture) },
 	}[flag.Arg(0)]
@@ -93,12 +93,16 @@ type contender struct {
 	round func() ([]figure, error)
 }
 
-// compare runs a benchmark on meshkv, Consul and any others, and prints the medians.
-func compare(round func(testbed.Product) ([]figure, error), others ...contender) error {
-	all := append([]contender{
+// products returns the contenders meshkv and Consul.
+func products(round func(testbed.Product) ([]figure, error)) []contender {
+	return []contender{
 		{"meshkv", func() ([]figure, error) { return round(testbed.Meshkv) }},
 		{"Consul", func() ([]figure, error) { return round(testbed.Consul) }},
-	}, others...)
+	}
+}
+
+// compare runs the contenders in turn, and prints their medians. The first must be meshkv.
+func compare(all []contender) error {
 	results := make([][][]figure, len(all)) // by contender and round
 	for range *rounds {
 		for i, c := range all {
