@@ -8,8 +8,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-
-	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // Cell paths of a counter.
@@ -240,37 +238,22 @@ func (b baseline) encode() []byte {
 type counter struct {
 	totals map[chain]total
 	base   baseline
-	marks  map[chain]reversal.Profile // nil unless a repair has corrected the counter; see [Draft.SetTotals]
+	// repairs has the cells that repairs have written. Their running totals are in totals too.
+	repairs []*Cell
 }
 
-// merge takes the value of a cell that holds a running total. If repairs have written the total
-// concurrently, each version first gains the amounts that only the other has reverted.
-func (c *counter) merge(ch chain, value []byte) {
-	v := varintReader{value}
-	t := total{v.next(), v.next()}
-	known, seen := c.totals[ch]
-	if _, marked := c.marks[ch]; marked || len(v.b) > 0 {
-		marks := reversal.Decode(v.b)
-		all := reversal.Max(c.marks[ch], marks)
-		if seen {
-			known, t = known.add(c.marks[ch].Lacks(all)), t.add(marks.Lacks(all))
-		}
-		if c.marks == nil {
-			c.marks = make(map[chain]reversal.Profile)
-		}
-		c.marks[ch] = all
-	}
-	c.totals[ch] = known.max(t)
-}
-
-// add returns t plus the amounts. A part that overflows becomes math.MaxUint64.
-func (t total) add(amounts reversal.Totals) total {
-	return total{t.plus + min(amounts[0], ^t.plus), t.minus + min(amounts[1], ^t.minus)}
-}
-
-// sum adds up the running totals of all writers, minus the amounts that they had at the
-// last reset. ok is false if a sum overflows a uint64.
+// sum returns the increments and the decrements that make up the value. ok is false if a
+// sum overflows a uint64.
 func (c counter) sum() (sum total, ok bool) {
+	if len(c.repairs) == 0 {
+		return c.plainSum()
+	}
+	t := c.parts().Sum()
+	return total{t[0], t[1]}, max(t[0], t[1]) < math.MaxUint64
+}
+
+// plainSum adds up all running totals, minus the amounts that they had at the last reset.
+func (c counter) plainSum() (sum total, ok bool) {
 	for ch, t := range c.totals {
 		b := c.base[ch]
 		p, m := t.plus-min(t.plus, b.plus), t.minus-min(t.minus, b.minus)
@@ -293,7 +276,10 @@ func counterOf(cells iter.Seq[*Cell]) counter {
 				c.base.raise(ch, t)
 			}
 		} else if ch, ok := chainOf(cell.Path); ok {
-			c.merge(ch, cell.Value)
+			c.totals[ch] = c.totals[ch].max(decodeTotal(cell.Value))
+			if ch.Inc == repairInc {
+				c.repairs = append(c.repairs, cell)
+			}
 		}
 	}
 	return c

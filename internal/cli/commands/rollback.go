@@ -16,10 +16,10 @@ import (
 
 func (a *app) rollbackCommand() *cobra.Command {
 	var (
-		o                       transfer.RollbackOptions
-		to                      momentFlag
-		prefix                  string
-		yes, nxKeys, requireAll bool
+		o           transfer.RollbackOptions
+		to          momentFlag
+		prefix      string
+		yes, nxKeys bool
 	)
 	cmd := &cobra.Command{
 		Use:   "rollback KS --to TIME [--prefix P] | rollback KS FILE",
@@ -40,8 +40,6 @@ func (a *app) rollbackCommand() *cobra.Command {
 				return exactArgs("KS")(cmd, args)
 			case len(args) == 1 || cmd.Flags().Changed("prefix"):
 				return usererr.Usagef("pass --to with a time such as 10m, or an export as FILE; --prefix requires --to")
-			case requireAll:
-				return usererr.Usagef("--require-all requires --to")
 			case nxKeys:
 				return usererr.Usagef("--nx-keys requires --to")
 			}
@@ -51,7 +49,7 @@ func (a *app) rollbackCommand() *cobra.Command {
 			if to.Moment != nil {
 				return a.rollbackTo(cmd.Context(), transfer.UndoOptions{
 					Keyspace: args[0], Prefix: prefix, Since: *to.Moment,
-					Request: undo.Request{NXKeys: nxKeys, RequireAll: requireAll}, DryRun: o.DryRun,
+					Request: undo.Request{NXKeys: nxKeys}, DryRun: o.DryRun,
 				}, yes)
 			}
 			res, err := a.transferClient().Rollback(cmd.Context(), args[0], a.input(args[1]), o)
@@ -64,10 +62,9 @@ func (a *app) rollbackCommand() *cobra.Command {
 	cmd.Flags().Var(&to, "to", "roll back to this time: "+momentUsage)
 	cmd.Flags().StringVar(&prefix, "prefix", "", "with --to, roll back only the keys with this prefix")
 	cmd.Flags().BoolVar(&nxKeys, "nx-keys", false, "with --to, "+nxKeysUsage)
-	cmd.Flags().BoolVar(&requireAll, "require-all", false, "with --to, "+requireAllUsage)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only show what would be changed")
-	disableEnv(cmd, "to", "prefix", "nx-keys", "require-all")
+	disableEnv(cmd, "to", "prefix", "nx-keys")
 	return a.bulkClientFlags(cmd)
 }
 

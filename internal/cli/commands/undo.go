@@ -22,8 +22,6 @@ import (
 
 const nxKeysUsage = "also restore the missing keys that Redis's SET NX wrote with a TTL; if they are locks, their former owners get them back"
 
-const requireAllUsage = "stop with exit code 5 if a replica of an eventual keyspace is known to be unreachable"
-
 // maxDifferences is how many routine keys of each kind a plan lists, unless it is a dry run.
 const maxDifferences = 10
 
@@ -72,10 +70,9 @@ func (a *app) undoCommand() *cobra.Command {
 	f.BoolVar(&o.Request.NXKeys, "nx-keys", false, nxKeysUsage)
 	f.BoolVar(&o.Request.Merge, "merge", false, "also revert the changes of a counter that has been added to since, and keep those adds")
 	f.BoolVar(&o.Request.Late, "late", false, "also select the changes that arrived after --since, but were made before it by their node's clock")
-	f.BoolVar(&o.Request.RequireAll, "require-all", false, requireAllUsage)
 	f.BoolVar(&o.DryRun, "dry-run", false, "only show the plan")
 	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys", "merge", "late", "require-all")
+	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys", "merge", "late")
 	return a.bulkClientFlags(cmd)
 }
 
@@ -103,10 +100,6 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 	done, err := a.transferClient().Undo(ctx, o, func(p transfer.Plan) error {
 		defer func() { confirmed = time.Now() }()
 		planned = p
-		if o.Request.RequireAll && len(p.Unreachable) > 0 {
-			return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("nothing was changed, because these replicas are unreachable: %s; repeat the command when they are back, or omit --require-all",
-				display.Printable(strings.Join(p.Unreachable, ", ")))}
-		}
 		a.notePlan(p)
 		if err := a.printDifferences(p.Differences, p.DryRun); err != nil {
 			return err
@@ -174,10 +167,6 @@ func (a *app) notePlan(p transfer.Plan) {
 		fmt.Fprintf(a.stderr, "meshkv: the history lacks the changes %s\n", display.Gap(gap))
 	}
 	a.noteUnreachable(p.Unreachable)
-	if p.CorrectsCounters && len(p.Unreachable) > 0 {
-		fmt.Fprintln(a.stderr, "meshkv: warning: if those nodes are running, revert these counters on one side only, or wait until they are reachable, as --require-all enforces; "+
-			"repairs on both sides can conflict, and 'meshkv keyspace rollback' after the partition then corrects the counters")
-	}
 }
 
 // noteRestores warns that a plan reverts a restore or an import.

@@ -355,48 +355,36 @@ func TestUndoWhileWriterIsUnreachable(t *testing.T) {
 	})
 }
 
-func TestUndoOfCounterWarnsDuringPartition(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 2})[0]}
-		s.do("counter add ks/n 1", "put ks/k good")
-		since := " --dry-run --since " + pause()
-		s.do("counter add ks/n 10", "put ks/k bad")
-		const warning = "on one side only"
-		connected := s.expect("undo ks/n"+since, codeOK, "1 would be put").stderr
-		bed.cutOff("a2", "a1")
-		nodetest.Settle(10 * time.Second)
-		s.expect("undo ks/n"+since, codeOK, warning)
-		if out := connected + s.expect("undo ks/k"+since, codeOK, "unreachable: a2").stderr; strings.Contains(out, warning) {
-			t.Errorf("got a needless warning:\n%s", out)
-		}
-	})
-}
-
-func TestRequireAllKeepsRepairsFromBothSides(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
-		a, b := shell{bed, all[0]}, shell{bed, all[1]}
-		a.do("counter add ks/n 100")
-		then := pause()
-		a.do("counter add ks/n 20", "counter reset ks/n")
-		pause()
-		undo, rollback := "undo ks --require-all --since "+then, "keyspace rollback ks --require-all --to "+then
-		asked := bed.at(a.m, strings.Fields(undo)...)
-		asked.app.interactive, asked.app.stdin = true, typedAnswer(func() string {
-			bed.cutOff("a2", "a1")
-			nodetest.Settle(10 * time.Second)
-			return "ks"
+func TestSidesOfPartitionRepairOneCounter(t *testing.T) {
+	for name, c := range map[string]struct {
+		atA, atB []string // THEN is the time before the mistake
+		want     string
+	}{
+		"an undo and a reset":        {[]string{"undo ks --since THEN"}, []string{"counter reset ks/n"}, "0"},
+		"a reset on one side":        {[]string{"counter reset ks/n", "undo ks --since THEN"}, []string{"counter add ks/n 3", "undo ks --since THEN"}, "100"},
+		"a delete on each side":      {[]string{"del ks/n", "undo ks --since THEN"}, []string{"del ks/n", "keyspace rollback ks --to THEN"}, "100"},
+		"an add after a side's undo": {[]string{"del ks/n", "undo ks --since THEN"}, []string{"undo ks --since THEN", "counter add ks/n 3"}, "103"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+				a, b := shell{bed, all[0]}, shell{bed, all[1]}
+				b.do("counter add ks/n 100")
+				then := pause()
+				b.do("counter add ks/n 20")
+				pause()
+				bed.cutOff("a2", "a1")
+				for side, commands := range map[shell][]string{a: c.atA, b: c.atB} {
+					for _, command := range commands {
+						side.expect(strings.ReplaceAll(command, "THEN", then), codeOK, "")
+					}
+				}
+				bed.cluster.Net.Heal()
+				nodetest.AwaitConverged(t, "ks", all...)
+				a.expect("counter get ks/n", codeOK, "^"+c.want+"\n$")
+			})
 		})
-		if r := asked.run(); r.code != codeUnavailable || !strings.Contains(r.stderr, "have become unreachable: a2") {
-			t.Errorf("after a partition during the prompt: got %+v", r)
-		}
-		a.expect(undo, codeUnavailable, "unreachable: a2")
-		b.expect(rollback, codeUnavailable, "unreachable: a1")
-		bed.cluster.Net.Heal()
-		nodetest.Settle(time.Minute)
-		a.expect(rollback, codeOK, "1 put")
-		a.expect("counter get ks/n", codeOK, "100")
-	})
+	}
 }
 
 func TestUndoAcrossGap(t *testing.T) {

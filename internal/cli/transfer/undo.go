@@ -89,7 +89,7 @@ func undoIn(ctx context.Context, named *bulk.Target, o UndoOptions, approve func
 	}
 	u := undoer{Target: c, since: o.Since, request: o.Request, bounded: o.Request.UntilMs != 0 || o.Request.UntilAgoMs != 0}
 	plan, err := u.plan(ctx)
-	if errors.Is(err, errV04) && o.Request.Rollback && !o.Request.RequireAll && c == named {
+	if errors.Is(err, errV04) && o.Request.Rollback && c == named {
 		return rollbackV04(ctx, c, o, approve)
 	} else if err != nil {
 		return plan, err
@@ -145,8 +145,6 @@ func newFlag(r undo.Request) string {
 	switch {
 	case r.NXKeys:
 		return "--nx-keys"
-	case r.RequireAll:
-		return "--require-all"
 	case r.Merge:
 		return "--merge"
 	case r.Late:

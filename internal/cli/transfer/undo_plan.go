@@ -39,8 +39,6 @@ type Plan struct {
 	Strong       bool      `json:"-"`
 	Planned      time.Time `json:"-"` // when Node began the plan
 	OtherClients []string  `json:"-"` // see undo.Result
-
-	CorrectsCounters bool `json:"-"` // see undo.Result
 }
 
 // Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,
@@ -135,6 +133,5 @@ func (p *Plan) add(page client.Past) {
 	if len(p.OtherClients) == 0 {
 		p.OtherClients = page.Undo.OtherClients
 	}
-	p.CorrectsCounters = p.CorrectsCounters || page.Undo.CorrectsCounters
 	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(append(p.Unreachable, page.Undo.Unreachable...))))
 }

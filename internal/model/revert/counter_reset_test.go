@@ -21,6 +21,16 @@ func (r *replica) rollBack(kept int) Plan {
 	return r.undo()
 }
 
+// restore sets the counter to a value from a file.
+func (r *replica) restore(n int64) Plan {
+	live := r.Cells().ByKey(key)
+	p := ToCounter(undo.Counter{Key: []byte(key), N: n}, live, RemovedAdds(live, slices.Values(r.steps)), r.nowMs)
+	if p.Action != "" {
+		r.apply(p.Edit)
+	}
+	return p
+}
+
 func (r *replica) number() int64 { return valueOf(r.Cells().ByKey(key), r.nowMs, false).Number }
 
 // amount returns the amount of the add with index i. No two sums of such amounts are equal.
@@ -53,14 +63,14 @@ func (m *counterModel) run(command string, n int64) {
 		m.rollBack(m.lengths[n])
 		want = m.values[n]
 	case "restore":
-		live := m.Cells().ByKey(key)
-		if p := ToCounter(undo.Counter{Key: []byte(key), N: n}, live, DeletedTotals(live, slices.Values(m.steps)), m.nowMs); p.Action != "" {
-			m.apply(p.Edit)
-		}
+		m.restore(n)
 		want = n
 	}
 	if m.number() != want {
 		m.t.Fatalf("%s %d after the values %v: got %d, want %d", command, n, m.values, m.number(), want)
+	}
+	if plain := valueOf(m.Cells().ByKey(key), m.nowMs, false).counter.Plain.Net(); plain != want {
+		m.t.Fatalf("%s %d after the values %v: version 0.5 reads %d, want %d", command, n, m.values, plain, want)
 	}
 	m.values, m.lengths = append(m.values, want), append(m.lengths, len(m.steps))
 }
@@ -94,7 +104,7 @@ func TestSidesRevertAcrossResets(t *testing.T) {
 		earliest := len(a.values)
 		for _, r := range []*replica{a.replica, b} {
 			i := rapid.IntRange(0, len(a.values)-1).Draw(t, "to")
-			if r.rollBack(a.lengths[i]).Action != undo.Put { // a delete loses against any concurrent write
+			if r.rollBack(a.lengths[i]).Action != undo.Put || a.values[i] == 0 { // a repair that brings nothing back loses
 				return
 			}
 			earliest = min(earliest, i)
@@ -138,7 +148,7 @@ func TestSidesRevertResetOfRestoredTotal(t *testing.T) {
 	}
 }
 
-func TestMergePassesCorrectionThatChangedItsPath(t *testing.T) {
+func TestMergePassesRepairThatChangedItsPath(t *testing.T) {
 	r := newReplica(t, 1)
 	r.do(Unselected, count(2), count(4))
 	r.rollBack(1)

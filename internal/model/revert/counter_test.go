@@ -7,20 +7,11 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
-
-	"github.com/meshkv/meshkv/crdt"
 )
 
-// Replicas of all versions must derive the same ID.
-func TestIDOfCorrectionIsFrozen(t *testing.T) {
-	if got, want := correctionOf(crdt.Dot{Inc: 1, Seq: 2}), (crdt.Dot{Inc: math.MaxUint64, Seq: 0xf4b5c85bcc646aec}); got != want {
-		t.Errorf("got %#x, want %#x", got.Seq, want.Seq)
-	}
-}
-
 // Both sides of a partition undo the same mistakes, and each side also has mistakes of its own. The
-// rounds build on each other, so later ones meet earlier corrections.
-func TestCorrectionAppliesOnce(t *testing.T) {
+// rounds build on each other, so later ones meet earlier repairs.
+func TestRepairAppliesOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		sides := []*replica{newReplica(t, 1), newReplica(t, 2)}
 		culprit := newReplica(t, 3)
@@ -74,7 +65,6 @@ func TestCorrectionAppliesOnce(t *testing.T) {
 	})
 }
 
-// A correction that corrected earlier corrections by new ones would double their totals each time.
 func TestRepeatedRollbacksKeepCounterSmall(t *testing.T) {
 	r := newReplica(t, 1)
 	r.do(Unselected, count(100))
@@ -91,18 +81,18 @@ func TestRepeatedRollbacksKeepCounterSmall(t *testing.T) {
 	}
 }
 
-func TestCorrectionOverflows(t *testing.T) {
+func TestRepairOverflows(t *testing.T) {
 	r := newReplica(t, 1)
-	r.do(Unselected, count(1))
-	r.do(Selected, count(math.MaxInt64-1), count(-math.MaxInt64), count(math.MaxInt64-5))
+	r.do(Unselected, count(-math.MaxInt64))
+	r.do(Selected, count(math.MaxInt64), count(math.MaxInt64))
 	before := r.String()
 	if p := r.undo(); p.Skipped == "" || r.String() != before {
 		t.Errorf("got %s from %s, skipped for %q", r, before, p.Skipped)
 	}
 }
 
-// Each side of a partition reverts its own choice of one writer's adds, and may revert its last undo
-// again. After the heal, the counter lacks exactly the adds that some side has left reverted.
+// Each side of a partition reverts its own choice of one writer's adds. After the heal, the counter lacks
+// exactly the adds that some side has reverted.
 func TestSidesRevertDifferentAdds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		addTo := rapid.SampledFrom([]func(int64) write{count, increment}).Draw(t, "type")
@@ -132,25 +122,13 @@ func TestSidesRevertDifferentAdds(t *testing.T) {
 				}
 			}
 		}
-		repairs := make([]int, len(amounts)) // the most that one side has made of each add
-		for side, r := range sides {
+		for _, r := range sides {
 			r.nowMs = 2000
-			times := rapid.IntRange(1, 3).Draw(t, "undos")
-			for range times {
-				older := len(r.steps)
-				r.undo()
-				r.steps = r.steps[:len(r.steps)-older]
-				for i := range r.steps {
-					r.steps[i].Choice = Selected
-				}
-			}
-			for _, i := range selected[side] {
-				repairs[i] = max(repairs[i], times)
-			}
+			r.undo()
 		}
 		want := int64(1)
 		for i, n := range amounts {
-			if repairs[i]%2 == 0 {
+			if !slices.Contains(slices.Concat(selected...), i) {
 				want += n
 			}
 		}
@@ -165,10 +143,10 @@ func TestSidesRevertDifferentAdds(t *testing.T) {
 	})
 }
 
-// A merge of many separate adds is right by itself, and on both sides, although it cannot mark them all.
+// A merge of many separate adds is right by itself, and on both sides, although it cannot record them all.
 func TestMergeOfManySeparateAdds(t *testing.T) {
 	r, other := newReplica(t, 1), newReplica(t, 2)
-	for range 300 {
+	for range 1100 {
 		r.do(Selected, count(1000))
 		r.do(Unselected, count(1))
 	}
@@ -178,7 +156,7 @@ func TestMergeOfManySeparateAdds(t *testing.T) {
 	other.undo()
 	r.undo()
 	r.receive(Unselected, other)
-	if r.String() != "counter 300" {
+	if r.String() != "counter 1100" {
 		t.Errorf("got %s", r)
 	}
 }
@@ -192,7 +170,7 @@ func (r *replica) undoLast(changes int) {
 	r.undo()
 }
 
-func TestCorrectionFromBeforeResetCountsOnce(t *testing.T) {
+func TestRepairFromBeforeResetCountsOnce(t *testing.T) {
 	writer, a, b := newReplica(t, 1), newReplica(t, 2), newReplica(t, 3)
 	writer.do(Unselected, count(100), count(10))
 	writer.undoLast(1)

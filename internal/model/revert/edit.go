@@ -48,7 +48,7 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	}
 	e.deadline = want.Deadline
 	e.setExpiry = want.Kind != 0 && (want.Deadline != 0 || slices.ContainsFunc(kept, setsDeadline))
-	if want.Kind == crdt.KindCounter && !u.restoreCounter(&e, kept, want, nowMs) {
+	if want.Kind == crdt.KindCounter && !e.repairCounter(valueOf(kept, nowMs, false), want, u.adds) {
 		return Edit{}, undo.Overflow
 	}
 	if len(e.Remove)+len(e.Add) == 0 && e.OnlyRewrites() {
@@ -166,7 +166,7 @@ func (e *Edit) replaced(cells crdt.Cells) (replaced bool) {
 }
 
 // Grows reports whether e may increase the size of the key.
-func (e *Edit) Grows() bool { return e.growth() > 0 || len(e.corrections) > 0 && len(e.expect) == 0 }
+func (e *Edit) Grows() bool { return e.growth() > 0 || e.repair != nil && len(e.expect) == 0 }
 
 func (e *Edit) growth() (growth int) {
 	for i := range e.Add {
@@ -178,11 +178,8 @@ func (e *Edit) growth() (growth int) {
 	return growth
 }
 
-// Corrects reports whether e writes a correction of a counter.
-func (e *Edit) Corrects() bool { return len(e.corrections) > 0 }
-
 // OnlyRewrites reports whether e.Remove and e.Add are all that e does.
-func (e *Edit) OnlyRewrites() bool { return len(e.corrections) == 0 && !e.setExpiry }
+func (e *Edit) OnlyRewrites() bool { return e.repair == nil && !e.setExpiry }
 
 func size(c *crdt.Cell) int { return len(c.Key) + len(c.Path) + len(c.Value) }
 
@@ -204,8 +201,8 @@ func (e *Edit) Drafts() iter.Seq[func(*crdt.Draft) error] {
 			}
 			remove, add = remove[removes:], add[adds:]
 		}
-		for totals := range e.corrections.batches() {
-			if !yield(func(d *crdt.Draft) error { return d.SetTotals(e.Key, totals, e.marks, e.incremented) }) {
+		for _, r := range e.repairOps() {
+			if !yield(func(d *crdt.Draft) error { return d.RepairCounter(e.Key, r, e.incremented) }) {
 				return
 			}
 		}

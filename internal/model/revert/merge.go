@@ -2,12 +2,12 @@ package revert
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strconv"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/undo"
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // A merger plans how to revert the selected changes of a counter that others have added to since.
@@ -26,8 +26,8 @@ type merger struct {
 	stopped  bool
 	earlier  bool // a selected change precedes the stop
 
-	totals []*crdt.Cell // the running totals that selected changes have deleted
-	kept   profiles     // the positions of the adds that stay, as of the spans so far
+	// As of the mistakes so far, goal has the adds that stay, those that go, and those that were removed.
+	goal   reversal.Goal
 	ledger ledger
 	result *mergeResult // as of the oldest selected span so far
 }
@@ -47,8 +47,10 @@ const (
 
 // A ledger sums up the spans so far. Its numbers may wrap around, because they are only compared.
 type ledger struct {
-	adds     tally
-	appeared map[crdt.Dot]bool // the series whose first cell an unselected add has written
+	adds     reversal.Totals
+	appeared reversal.Set // the adds of the series whose first cell an unselected add has written
+
+	added bool // there was an unselected add
 
 	open    []repair // those that are not explained yet, newest first
 	dropped int64    // the sum of the adds that repairs have reverted
@@ -61,8 +63,10 @@ type repair struct{ amount, mistaken, added int64 }
 // A mergeResult describes the oldest selected span, and what has happened since.
 type mergeResult struct {
 	before      Value
-	adds        tally // without those that repairs have reverted
-	unexplained bool  // some repair may have reverted the mistakes, or the adds
+	goal        reversal.Goal
+	adds        reversal.Totals // less those that repairs have reverted
+	added       bool            // there was an unselected add
+	unexplained bool            // some repair may have reverted the mistakes, or the adds
 	expireMs    int64
 }
 
@@ -75,12 +79,8 @@ func newMerger(live []*crdt.Cell, newest change, nowMs int64) *merger {
 	if have.Kind != crdt.KindCounter && have.Kind != 0 || have.overflows {
 		return nil
 	}
-	m := &merger{live: live, newest: slices.Concat(live, newest.removed), after: have, kept: have.counted()}
-	m.ledger = ledger{adds: make(tally), appeared: make(map[crdt.Dot]bool)}
-	return m
+	return &merger{live: live, newest: slices.Concat(live, newest.removed), after: have, goal: reversal.Goal{Adds: have.counter.Adds()}}
 }
-
-func isCounter(c *crdt.Cell) bool { return c.Kind == crdt.KindCounter }
 
 // back takes the next older change. s must be the state after it.
 func (m *merger) back(ch change, s *state) {
@@ -120,7 +120,7 @@ func roleOf(ch change, before []*crdt.Cell) role {
 	res := crdt.ResolveCells(before)
 	foreign := func(c *crdt.Cell) bool { return !isCounter(c) && !isExpiry(c) }
 	lost := func(c *crdt.Cell) bool {
-		replaced := slices.ContainsFunc(ch.added, hasPath(c.Path)) || isRewritten(c, ch.added)
+		replaced := slices.ContainsFunc(ch.added, hasPath(c.Path)) || isRepair(c) && slices.ContainsFunc(ch.added, isRepair)
 		return !replaced && res.Visible(c, ch.atMs, crdt.OwnerAlive) == crdt.Shown
 	}
 	switch {
@@ -135,19 +135,19 @@ func roleOf(ch change, before []*crdt.Cell) role {
 // noteDeleted takes the totals that a mistake has deleted. If a writer that missed the delete has
 // continued its total, only the excess over the deleted total is an add.
 func (m *merger) noteDeleted(ch change) {
-	m.totals = appendDeleted(m.totals, ch)
-	deleted := appendDeleted(nil, ch)
-	if len(deleted) == 0 {
-		return
+	m.goal.History = withRemoved(m.goal.History, ch)
+	if l := &m.ledger; len(l.appeared) > 0 {
+		returned := l.appeared.Intersect(withRemoved(reversal.History{}, ch).Deleted)
+		sum := returned.Sum()
+		l.adds, l.appeared = reversal.Totals{l.adds[0] - sum[0], l.adds[1] - sum[1]}, l.appeared.Without(returned)
+		m.revertAdds(returned, nil)
 	}
-	totals, _ := partsOf(deleted)
-	for series, total := range totals {
-		if m.ledger.appeared[series] {
-			m.kept.drop(series, total)
-			m.ledger.adds[series] = excess(m.ledger.adds[series], total)
-			delete(m.ledger.appeared, series)
-		}
-	}
+}
+
+// revertAdds records that a mistake has brought the adds in gained into the value, and has removed those in lost.
+func (m *merger) revertAdds(gained, lost reversal.Set) {
+	m.goal.Adds = m.goal.Adds.Without(gained).Union(lost).Limited()
+	m.goal.Unwanted = m.goal.Unwanted.Without(lost).Union(gained).Limited()
 }
 
 // endSpan adds the current span to the ledger. s must be the state before the span.
@@ -162,19 +162,19 @@ func (m *merger) endSpan(s *state) {
 		m.result = nil
 	case !ok:
 	case m.role == roleAdd:
-		ok = l.noteAdds(before.tally, m.after.tally)
+		ok = l.noteAdds(before.counter, m.after.counter, change)
 	case m.role == roleRepair:
 		l.note(repair{amount: change})
 	default:
 		l.note(repair{mistaken: change})
-		m.kept.revert(before, m.after)
+		was, is := before.counter.Adds(), m.after.counter.Adds()
+		m.revertAdds(is.Without(was), was.Without(is))
 	}
 	m.after, m.stopped = before, !ok || len(l.open) > maxOpenRepairs
 	if ok && m.role == roleMistake {
-		m.result = &mergeResult{before: before, adds: maps.Clone(l.adds), unexplained: len(l.open) > 0, expireMs: m.expireMs}
-		if l.dropped != 0 {
-			m.result.adds.add(tallyOf(-l.dropped))
-		}
+		adds := l.adds.Plus(reversal.TotalsOf(-l.dropped))
+		m.result = &mergeResult{before: before, goal: m.goal, adds: adds, added: l.added, unexplained: len(l.open) > 0, expireMs: m.expireMs}
+		m.result.goal.AsOf = cmp.Or(before.asOf, uint64(crdt.HLCAt(m.oldestMs)))
 	}
 }
 
@@ -190,34 +190,24 @@ func numberOf(s *state, atMs int64) (v Value, ok bool) {
 	}
 	text := string(v.Parts[0].Value)
 	n, err := strconv.ParseInt(text, 10, 64)
-	v.Number, v.tally = n, tallyOf(n)
+	v.Number, v.counter.Initial, v.asOf = n, n, newestWrite(v.Parts)
 	return v, err == nil && strconv.FormatInt(n, 10) == text && !v.ephemeral
 }
 
-// noteAdds takes a span of adds. It reports false if the counter has expired within the span.
-func (l *ledger) noteAdds(before, after tally) bool {
-	for series, total := range before {
-		if excess(total, after[series]) != (crdt.Total{}) {
-			return false
-		}
+// noteAdds takes a span of adds, which has changed the value by the given amount. It reports false if the
+// counter has expired within the span.
+func (l *ledger) noteAdds(before, after reversal.Counter, change int64) bool {
+	lostCheckpoint := len(before.Checkpoints) > 0 && len(after.Checkpoints) == 0
+	if lostCheckpoint || before.Initial != after.Initial || len(before.Totals.Without(after.Totals)) > 0 {
+		return false
 	}
-	var span repair
-	for series, total := range after {
-		gain := excess(total, before[series])
-		if gain == (crdt.Total{}) {
-			continue
-		}
-		if isCorrection(series) { // anti-entropy has dropped the repair's author, or a restore wrote it
-			span.amount += int64(gain.Plus - gain.Minus)
-			continue
-		}
-		l.adds[series] = sum(l.adds[series], gain)
-		span.added += int64(gain.Plus - gain.Minus)
-		if _, existed := before[series]; !existed {
-			l.appeared[series] = true
-		}
-	}
-	l.note(span)
+	gained := after.Counted().Without(before.Counted())
+	sum := gained.Sum()
+	l.adds, l.added = l.adds.Plus(sum), l.added || len(gained) > 0
+	isNew := func(s reversal.Series) bool { _, existed := before.Totals[s]; return !existed }
+	l.appeared = l.appeared.Union(gained.Filter(isNew)).Limited()
+	// Any other change is a repair whose author anti-entropy has dropped, or a restore.
+	l.note(repair{added: sum.Net(), amount: change - sum.Net()})
 	return true
 }
 
@@ -252,7 +242,7 @@ func (m *merger) offer(p Plan, s *state, nowMs int64) Plan {
 	if !m.stopped {
 		m.endSpan(s)
 	}
-	if m.result == nil || m.result.before.Kind == 0 && len(m.result.adds) == 0 {
+	if m.result == nil || m.result.before.Kind == 0 && !m.result.added {
 		return p
 	}
 	merged := m.plan(p.Have, nowMs)
@@ -267,16 +257,10 @@ func (m *merger) offer(p Plan, s *state, nowMs int64) Plan {
 
 func (m *merger) plan(have Value, nowMs int64) Plan {
 	r := m.result
-	want := Value{Kind: crdt.KindCounter, Deadline: r.before.Deadline, tally: r.adds, marks: r.before.marks, merged: m.kept}
+	want := Value{Kind: crdt.KindCounter, Deadline: r.before.Deadline, merged: &r.goal}
 	want.incremented = slices.ContainsFunc(m.newest, isIncrement)
-	want.tally.add(r.before.tally)
-	if m.ledger.dropped != 0 { // the amounts that earlier repairs have reverted move to another correction
-		for series, total := range have.tally {
-			want.merged.forget(series, sum(have.baseline[series], total))
-		}
-	}
 	var fits bool
-	want.Number, fits = want.tally.number()
+	want.Number, fits = netOf(r.adds.Plus(reversal.TotalsOf(r.before.Number)))
 	if r.expireMs != 0 {
 		want.Deadline = have.Deadline
 	}
@@ -291,7 +275,7 @@ func (m *merger) plan(have Value, nowMs int64) Plan {
 	case r.unexplained:
 		p.Skipped = undo.Changed
 	default:
-		u := unit{live: m.live, target: m.newest, totals: m.totals}
+		u := unit{live: m.live, target: m.newest, adds: r.goal.History}
 		edit, reason := u.edit(have, want, nowMs)
 		if reason == "" {
 			p.Action, p.Edit = undo.Put, edit

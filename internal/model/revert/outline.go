@@ -80,6 +80,7 @@ func (o *Outline) Back(step Step) {
 	}
 	// A step may add a cell and remove it again, and then the state before it lacks that cell.
 	ch.removed = slices.DeleteFunc(slices.Clone(ch.removed), func(c *crdt.Cell) bool { return !isElement(c) && slices.Contains(all, c.Dot) })
+	ch.rewrites = len(all) > len(step.Added) && len(all)-len(step.Added) == countElements(ch.removed)
 	o.back(ch)
 }
 
@@ -116,6 +117,7 @@ type Summary struct {
 // Plan must be called after the last call of Back. elements must yield the live and the changed
 // elements in path order, and start again each time. maxBytes limits the memory of an edit.
 func (o *Outline) Plan(elements iter.Seq[Element], maxBytes int) Summary {
+	o.whole.checkRewrites(elements)
 	if !o.byElement() {
 		var p Plan
 		o.replacement, p = o.newReplacement(elements)

@@ -246,3 +246,25 @@ func TestOutlineAgreesWithKey(t *testing.T) {
 		}
 	})
 }
+
+// The same for a key that keeps its type, and whose elements are written again with the same or another value.
+func TestOutlineAgreesWithKeyOnRenewals(t *testing.T) {
+	overwrite := func(d *crdt.Draft) error { return d.MapPut(key, []string{"a"}, []byte("other"), crdt.Lifetime{}) }
+	writes := []write{field("a"), field("a"), overwrite, expire(1500), expire(1 << 40), expire(1 << 41), del}
+	rapid.Check(t, func(t *rapid.T) {
+		whole, outlined := newReplica(t, 1), newReplica(t, 1)
+		outlined.outlined = true
+		picks := rapid.SliceOfN(rapid.IntRange(0, len(writes)-1), 2, 6).Draw(t, "writes")
+		for _, r := range []*replica{whole, outlined} {
+			r.do(Unselected, field("a"), writes[3+picks[0]%2])
+			for _, i := range picks[1:] {
+				r.do(Selected, writes[i])
+			}
+			r.nowMs = 2000
+			r.undo()
+		}
+		if whole.String() != outlined.String() {
+			t.Fatalf("got %q, want %q", outlined, whole)
+		}
+	})
+}

@@ -53,6 +53,7 @@ type change struct {
 	choice         Choice
 	byUndo, former bool
 	matches        bool
+	rewrites       bool // an outline assumes that it has added the elements that it has removed; see unit.checkRewrites
 	added, removed []*crdt.Cell
 }
 
@@ -106,16 +107,19 @@ func (ch change) isEphemeral() bool {
 }
 
 // renewal reports whether ch has changed no value, but at most a deadline, and returns the new
-// deadline.
-func (ch change) renewal() (deadline int64, ok bool) {
+// deadline of the key, or of the element if ch has only one.
+func (ch change) renewal(element bool) (deadline int64, ok bool) {
+	omitted := func(c *crdt.Cell) bool { return isExpiry(c) || ch.rewrites && isElement(c) }
 	values := func(cells []*crdt.Cell) []*crdt.Cell {
-		if !slices.ContainsFunc(cells, isExpiry) {
+		if !slices.ContainsFunc(cells, omitted) {
 			return cells
 		}
-		return slices.DeleteFunc(slices.Clone(cells), isExpiry)
+		return slices.DeleteFunc(slices.Clone(cells), omitted)
 	}
 	for _, c := range ch.added {
-		deadline = max(deadline, c.Expires)
+		if element || !isElement(c) {
+			deadline = max(deadline, c.Expires)
+		}
 	}
 	return deadline, slices.EqualFunc(values(ch.added), values(ch.removed), sameContent)
 }

@@ -3,10 +3,10 @@ package revert
 import (
 	"iter"
 	"slices"
-	"strconv"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/undo"
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // expiryToleranceMs is how far apart the deadlines in a file and in a keyspace may be and still count
@@ -39,47 +39,28 @@ func To(have, want Value, nowMs int64) Plan {
 	return p
 }
 
-// DeletedTotals returns the running totals of a counter that a writer which has missed a delete may
-// still continue, given the live cells of the key and its changes, newest first.
-func DeletedTotals(live []*crdt.Cell, steps iter.Seq[Step]) (totals []*crdt.Cell) {
+// RemovedAdds summarizes the changes of a counter for [ToCounter], given the live cells of the key and
+// its changes, newest first.
+func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.History) {
 	u := newUnit(live, false)
-	known := make(map[string]bool)
 	for step := range steps {
 		ch := u.state.resolve(step)
-		u.state.back(ch)
-		if slices.ContainsFunc(ch.added, isTotal) || u.state.isCleanup(ch) { // an add, a reset or an expiry
-			continue
-		}
-		for _, c := range ch.removed {
-			if isTotal(c) && !known[writerOf(c)] {
-				known[writerOf(c)], totals = true, append(totals, c)
-			}
+		if u.state.back(ch); !u.state.isCleanup(ch) {
+			removed = withRemoved(removed, ch)
 		}
 	}
-	return totals
+	return removed
 }
 
-// writerOf identifies the writer of a total, which continues only its newest one. The baseline and each
-// correction count as writers of their own.
-func writerOf(total *crdt.Cell) string {
-	totals, _ := partsOf([]*crdt.Cell{total})
-	for series := range totals {
-		if !isCorrection(series) {
-			return strconv.FormatUint(uint64(series.Inc), 10)
-		}
-	}
-	return total.Path
-}
-
-// ToCounter is like [To] for a counter whose cells are known. totals is the result of [DeletedTotals].
-func ToCounter(want undo.Counter, live, totals []*crdt.Cell, nowMs int64) Plan {
+// ToCounter is like [To] for a counter whose cells are known.
+func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.History, nowMs int64) Plan {
 	have := valueOf(live, nowMs, false)
 	p := Plan{Have: have, Exists: have.Kind != 0}
 	p.Want = Value{Kind: crdt.KindCounter, Number: want.N, Deadline: want.Deadline, incremented: have.incremented}
 	if have.equal(p.Want) && !have.overflows {
 		return p
 	}
-	u := unit{live: live, target: []*crdt.Cell{{Key: string(want.Key)}}, totals: totals}
+	u := unit{live: live, target: []*crdt.Cell{{Key: string(want.Key)}}, adds: removed}
 	if p.Edit, p.Skipped = u.edit(have, p.Want, nowMs); p.Skipped == "" {
 		p.Action = undo.Put
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/undo"
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // A unit is a key or an element, whose changes are reverted together. It finds the run: the
@@ -15,20 +16,21 @@ type unit struct {
 	live    []*crdt.Cell
 	state   state // before the changes that back has seen
 
-	found   bool         // the run has at least one change
-	ended   bool         // an unselected change precedes the run
-	target  []*crdt.Cell // the state before the run; set when the run has ended
-	thenMs  int64        // the time of the run's oldest change
-	totals  []*crdt.Cell // the running totals of a counter that the run has deleted, newest first
-	cleared tally        // the adds that the run has reset; see withCleared
-	renewed int64        // the last deadline of the value from before the run
-	changed bool         // the run has changed more than deadlines
-	blocked bool         // an unselected change follows the run
-	earlier bool         // there are selected changes before the run
-	tainted bool         // one of them has written a value that is in target
-	unknown bool         // some change may or may not be selected
-	late    bool         // some change is Late
-	paused  bool         // a Neutral change has written target, and the run may continue before it
+	found   bool             // the run has at least one change
+	ended   bool             // an unselected change precedes the run
+	target  []*crdt.Cell     // the state before the run; set when the run has ended
+	thenMs  int64            // the time of the run's oldest change
+	former  bool             // that change belongs to a removed keyspace
+	adds    reversal.History // the adds to a counter that the run has removed
+	renewed int64            // the last deadline of the value from before the run
+	assumed assumedRenewals  // the part of renewed and changed that an outline has yet to check
+	changed bool             // the run has changed more than deadlines
+	blocked bool             // an unselected change follows the run
+	earlier bool             // there are selected changes before the run
+	tainted bool             // one of them has written a value that is in target
+	unknown bool             // some change may or may not be selected
+	late    bool             // some change is Late
+	paused  bool             // a Neutral change has written target, and the run may continue before it
 
 	crossing *crossing // nil until the keyspace's removal or restore is found
 
@@ -118,32 +120,13 @@ func (u *unit) extendRun(ch change) {
 	if u.crossing != nil {
 		u.crossing.crossed = true
 	}
-	if deadline, ok := ch.renewal(); ok {
+	if deadline, ok := ch.renewal(u.element); ok {
 		u.renewed = max(u.renewed, deadline)
+		u.assumed.note(ch, deadline)
 	} else {
-		u.renewed, u.changed = 0, true
+		u.renewed, u.changed, u.assumed = 0, true, assumedRenewals{}
 	}
-	u.totals = appendDeleted(u.totals, ch)
-	u.cleared = withCleared(u.cleared, ch, u.state.heads)
-}
-
-// appendDeleted appends the running totals that ch has deleted, unless totals has their paths.
-func appendDeleted(totals []*crdt.Cell, ch change) []*crdt.Cell {
-	if ch.former || slices.ContainsFunc(ch.added, isTotal) {
-		return totals // no writer continues them, or ch is an add or a reset
-	}
-	for _, c := range ch.removed {
-		if isTotal(c) && !slices.ContainsFunc(totals, hasPath(c.Path)) {
-			totals = append(totals, c)
-		}
-	}
-	return totals
-}
-
-// isTotal reports whether c holds one writer's running total of a counter, or the totals at the
-// last reset. Increments and their bases do not count.
-func isTotal(c *crdt.Cell) bool {
-	return c.Kind == crdt.KindCounter && !c.Annotation() && len(c.Value) > 0
+	u.adds, u.former = withRemoved(u.adds, ch), ch.former
 }
 
 func hasPath(path string) func(*crdt.Cell) bool {
@@ -193,6 +176,9 @@ func (u *unit) compare(nowMs int64) (p Plan, ok bool) {
 		return p, false
 	}
 	p.Want = valueOf(u.target, u.thenMs, u.element)
+	if u.former { // the new keyspace may use the same IDs for other adds
+		p.Want.counter = reversal.Counter{}
+	}
 	p.Want.Deadline = u.lastDeadline(p.Want.Deadline, nowMs)
 	if !p.Want.single {
 		p.Want.Parts = withoutExpired(p.Want.Parts, p.Have.Parts, nowMs)

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // A Value is what reads return for a key, or for one element.
@@ -20,10 +21,10 @@ type Value struct {
 	ephemeral   bool // the value, or one of its elements, is ephemeral
 	incremented bool // a counter that crdt.Draft.Increment has changed
 	overflows   bool
-	// tally and baseline are the parts of a counter. Both are nil if only its Number is known.
-	tally, baseline tally
-	marks           profiles // of its corrections
-	merged          profiles // if not nil, the result of counted
+	// counter has the parts of a counter, and asOf the timestamp of its state. Both are zero if only its Number is known.
+	counter reversal.Counter
+	asOf    uint64
+	merged  *reversal.Goal // replaces both in the result of a merge
 }
 
 // valueOf returns the value that cells have at a time. If element is true, they are the cells of
@@ -51,10 +52,8 @@ func valueOf(cells []*crdt.Cell, atMs int64, element bool) (v Value) {
 		var err error
 		v.Number, err = res.CounterValue(all, shows)
 		v.incremented, v.overflows = shown.Annotation(), err != nil
-		v.tally, v.baseline, v.marks = res.CounterTotals(all, shows)
-		for series, t := range v.tally {
-			v.tally[series] = excess(t, v.baseline[series])
-		}
+		v.counter = res.CounterParts(all, shows)
+		v.asOf = v.counter.AsOf(newestWrite(visible))
 	case crdt.KindFlag, crdt.KindInverseFlag:
 		if v.Parts = slices.Collect(crdt.Elements(all)); crdt.FlagValue(all, v.Kind) {
 			v.Number = 1

@@ -26,8 +26,6 @@ type Request struct {
 	Merge bool `json:"merge,omitempty"`
 	// Late also selects the changes that have arrived within the period, but were made before it.
 	Late bool `json:"late,omitempty"`
-	// RequireAll rejects each page of writes while a replica of an eventual keyspace is unreachable.
-	RequireAll bool `json:"require_all,omitempty"`
 	// ConsulOnly selects only the keys that Consul's clients see of a keyspace that serves a prefix.
 	ConsulOnly bool `json:"consul_only,omitempty"`
 
@@ -116,8 +114,6 @@ type Result struct {
 	// are written. RestoredMs is the Unix time of the newest one.
 	Restores   int
 	RestoredMs int64
-	// CorrectsCounters is true if the plan reverts adds to a counter, which only one side of a partition may do.
-	CorrectsCounters bool
 	// Client is the name under which the history records the writes.
 	Client string
 	// OtherClients names a few clients whose changes Request.Client excludes.

@@ -80,9 +80,6 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.continues && u.request.Counters == nil {
 		r.query.Predecessor = r.removed
 	}
-	if down := u.unreachable(); writes && u.request.RequireAll && len(down) > 0 {
-		return fmt.Errorf("%w: these replicas have become unreachable: %s", client.ErrUnavailable, strings.Join(down, ", "))
-	}
 	if err := u.pin(ctx); err != nil {
 		return err
 	}
@@ -228,7 +225,6 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	}
 	u.result.AtStart += r.atStart
 	if k.Action != "" {
-		u.result.CorrectsCounters = u.result.CorrectsCounters || k.Edit.Corrects()
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
 	}

@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
+	"github.com/meshkv/meshkv/internal/reversal"
 )
 
 // setCounters answers a request with undo.Counters. The result lists each key that it has written or
@@ -28,12 +28,12 @@ func (u *undoer) setCounters(ctx context.Context, writes bool) error {
 	if err != nil {
 		return err
 	}
-	totals, err := u.deletedTotals(ctx, counters.Values)
+	removed, err := u.removedAdds(ctx, counters.Values)
 	if err != nil {
 		return err
 	}
 	plan := func(w *repair.Write) {
-		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), totals[w.Key], u.Now.UnixMilli())
+		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), removed[w.Key], u.Now.UnixMilli())
 		w.Owner = managed.ClassifyEventual(w.Key)
 		w.Protect(managed.Repair{Source: managed.File})
 		if counters.OnlyMissing && w.Exists {
@@ -72,10 +72,10 @@ func (u *undoer) checkCounters(values []undo.Counter) (map[string]undo.Counter, 
 // historyDone in cursor.Skip means that the history has no further keys for the counters of a file.
 const historyDone = 1
 
-// deletedTotals returns the result of revert.DeletedTotals for each of the sorted counters that the
+// removedAdds returns the result of revert.RemovedAdds for each of the sorted counters that the
 // history knows, and sets the cursor for the next counters. If reading the history takes half of the
 // call's time, it gives up for this and all later pages, and reports a gap.
-func (u *undoer) deletedTotals(ctx context.Context, rest []undo.Counter) (map[string][]*crdt.Cell, error) {
+func (u *undoer) removedAdds(ctx context.Context, rest []undo.Counter) (map[string]reversal.History, error) {
 	if u.start.Skip == historyDone {
 		u.continueAt(u.start)
 		return nil, nil
@@ -86,13 +86,13 @@ func (u *undoer) deletedTotals(ctx context.Context, rest []undo.Counter) (map[st
 		scan, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 		defer cancel()
 	}
-	totals := make(map[string][]*crdt.Cell)
+	removed := make(map[string]reversal.History)
 	next, coverage, err := u.log.Keys(scan, u.query, u.start.Key, true, u.source, func(t *undolog.Timeline) (bool, error) {
 		for len(rest) > 0 && string(rest[0].Key) < t.Key {
 			rest = rest[1:]
 		}
 		if len(rest) > 0 && string(rest[0].Key) == t.Key {
-			totals[t.Key] = revert.DeletedTotals(t.Cells(), func(yield func(revert.Step) bool) {
+			removed[t.Key] = revert.RemovedAdds(t.Cells(), func(yield func(revert.Step) bool) {
 				for s, ok := t.Back(); ok && yield(revert.Step{AtMs: s.AtMs, Removed: s.Removed, Added: s.Added}); s, ok = t.Back() {
 				}
 			})
@@ -108,5 +108,5 @@ func (u *undoer) deletedTotals(ctx context.Context, rest []undo.Counter) (map[st
 	} else {
 		u.continueAt(cursor{Key: next})
 	}
-	return totals, err
+	return removed, err
 }

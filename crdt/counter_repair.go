@@ -1,0 +1,126 @@
+package crdt
+
+import (
+	"iter"
+	"math"
+	"slices"
+
+	"github.com/meshkv/meshkv/internal/reversal"
+)
+
+// A repair stores its record in the cell of a chain that no process continues. The record follows a
+// running total that gives the repaired value to version 0.5, which reads only the totals.
+const (
+	repairInc Inc = math.MaxUint64
+	// repairSeq is set in the sequence number of such a chain, because a reset prunes low numbers from its
+	// baseline. The other bits are 0 for the checkpoint, and the writer's incarnation for its reverted adds.
+	repairSeq uint64 = 1 << 63
+)
+
+var checkpointChain = chain{repairInc, repairSeq}
+
+// CounterParts returns the parts of [Resolution.CounterValue]. Like [Draft.Rewrite], it is not covered by
+// the compatibility promise.
+func (r *Resolution) CounterParts(cells iter.Seq[*Cell], visible func(*Cell) bool) reversal.Counter {
+	return r.counterOf(cells, visible).parts()
+}
+
+func (c counter) parts() reversal.Counter {
+	initial := c.totals[chain{}]
+	parts := reversal.Counter{Initial: int64(initial.plus - initial.minus), Totals: addsUpTo(c.totals), Baseline: addsUpTo(c.base)}
+	parts.Plain = reversal.Totals{math.MaxUint64, math.MaxUint64}
+	if sum, ok := c.plainSum(); ok {
+		parts.Plain = reversal.Totals{sum.plus, sum.minus}
+	}
+	for _, cell := range slices.SortedFunc(slices.Values(c.repairs), func(a, b *Cell) int { return b.Compare(a) }) {
+		record := varintReader{cell.Value}
+		record.next()
+		record.next()
+		if ch, _ := chainOf(cell.Path); ch == checkpointChain {
+			if checkpoint, ok := reversal.DecodeCheckpoint(record.b); ok {
+				parts.Checkpoints = append(parts.Checkpoints, checkpoint)
+			}
+		} else if reverted, ok := reversal.DecodeReverted(record.b); ok {
+			parts.Reverted = parts.Reverted.Union(reverted)
+		}
+	}
+	return parts
+}
+
+// addsUpTo returns the adds in the running totals of processes.
+func addsUpTo(totals map[chain]total) reversal.Set {
+	ends := make(map[reversal.Series]reversal.Totals, len(totals))
+	for ch, t := range totals {
+		if ch.Inc != repairInc && ch != (chain{}) {
+			ends[reversal.Series{Inc: uint64(ch.Inc), Seq: ch.Seq}] = reversal.Totals{t.plus, t.minus}
+		}
+	}
+	return reversal.UpTo(ends)
+}
+
+// RepairCounter writes a repair of a counter. If increment is true, its cells have a base, as in
+// [Draft.Increment]. Like [Draft.Rewrite], it is not covered by the compatibility promise.
+func (d *Draft) RepairCounter(key string, r reversal.Repair, increment bool) (err error) {
+	var base *Cell
+	if increment {
+		base, err = d.baseFor(key, d.inspect(key))
+	} else {
+		err = d.checkKind(key, KindCounter)
+	}
+	if err == nil && len(r.Baseline) > 0 {
+		err = d.raiseBaseline(key, r.Baseline)
+	}
+	if err != nil {
+		return err
+	}
+	res := d.inspect(key).res
+	c := res.counterOf(d.cellsUnder(key, "", KindCounter), func(c *Cell) bool { return d.shows(res, c) })
+	missing, ok := c.parts().Plain.Toward(r.Value)
+	if !ok {
+		return errCounterRange
+	}
+	write := func(ch chain, record []byte) error {
+		old := c.totals[ch].max(c.base[ch])
+		next := missing.Plus(reversal.Totals{old.plus, old.minus})
+		if max(next[0], next[1]) == math.MaxUint64 {
+			return errCounterRange
+		}
+		missing = reversal.Totals{} // one cell adds it
+		return d.replaceChain(key, base, ch, append(total{next[0], next[1]}.append(nil), record...))
+	}
+	if r.Checkpoint != nil {
+		err = write(checkpointChain, r.Checkpoint.Append(nil))
+	}
+	if err == nil && r.Reverted != nil {
+		err = write(chain{repairInc, repairSeq | uint64(d.r.inc)}, reversal.AppendReverted(nil, r.Reverted))
+	}
+	return err
+}
+
+// raiseBaseline keeps deleted adds from coming back with the next add of a writer that has missed the delete.
+func (d *Draft) raiseBaseline(key string, deleted reversal.Set) error {
+	base := counterOf(slices.Values(d.cellsAt(key, baselinePath, KindCounter))).base
+	for series, end := range deleted.Ends() {
+		base.raise(chain{Inc(series.Inc), series.Seq}, total{end[0], end[1]})
+	}
+	return d.replace(key, baselinePath, KindCounter, base.encode(), Lifetime{})
+}
+
+// replaceChain replaces the cells of ch, under any base, with one. base is nil unless that is an increment.
+func (d *Draft) replaceChain(key string, base *Cell, ch chain, value []byte) error {
+	err := d.removeAll(func(yield func(*Cell) bool) {
+		for cell := range d.cellsUnder(key, "", KindCounter) {
+			if of, _ := chainOf(cell.Path); of == ch && !yield(cell) {
+				return
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	cell := Cell{Key: key, Path: ch.path(), Kind: KindCounter, Value: value}
+	if base != nil {
+		cell.Path, cell.Flags = incrementPath(base.Dot, ch), FlagAnnotation
+	}
+	return d.add(cell)
+}
