@@ -61,6 +61,9 @@ func tickDelay(now, lastActivity time.Time) time.Duration {
 func (m *Mesh) tick(ctx context.Context, due, now time.Time, work *sync.WaitGroup) bool {
 	m.mu.Lock()
 	if m.roster.monitor.TimerFired(due, now) {
+		if m.local().Starved { // so this is not the first late timer
+			m.roster.monitor.NoteOverload(m.roster.uptime(now))
+		}
 		m.count.inc(&m.count.TimersLate)
 	}
 	m.refreshLinkLiveness(now)

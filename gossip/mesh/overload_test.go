@@ -58,6 +58,21 @@ func TestOverloadedSeedClosesUnwantedLinksSooner(t *testing.T) {
 	}
 }
 
+// A seed that keeps refuting its failure shows that the mass start has not ended.
+func TestSlowMassStartExtendsWarmup(t *testing.T) {
+	r := warmingRoster()
+	for age := 20 * time.Second; age <= liveness.MaxWarmup; age += 20 * time.Second {
+		now, want := epoch.Add(age), "x suspect 1"
+		if age == liveness.MaxWarmup {
+			want = "x failed 1"
+		}
+		r.updateMember(now, member("x", 1, StatusFailed))
+		expect(t, fmt.Sprint("after ", age), drain(r), []string{want})
+		r.updateMember(now, member("x", 1, StatusAlive))
+		drain(r)
+	}
+}
+
 // warmingRoster returns the roster of a node that has started at epoch, in a large cluster whose seed is x.
 func warmingRoster() *roster {
 	x := member("x", 1, StatusAlive)

@@ -221,7 +221,11 @@ func (r *roster) indexAddr(rec *record, m Member) {
 
 // local returns this node's own condition.
 func (r *roster) local(now time.Time) liveness.Local {
-	return r.monitor.Local(now, r.wall(now).Sub(time.UnixMilli(crdt.Inc(r.self.inc).BirthMs())))
+	return r.monitor.Local(now, r.uptime(now))
+}
+
+func (r *roster) uptime(now time.Time) time.Duration {
+	return r.wall(now).Sub(time.UnixMilli(crdt.Inc(r.self.inc).BirthMs()))
 }
 
 // jitter returns a random duration between 3/4 of d and d.
@@ -249,6 +253,9 @@ func (r *roster) updateMember(now time.Time, m Member) {
 	// than every later process with this node name, and lock them out.
 	if isFutureDated(r.referenceTime(now), m.Inc) {
 		rec.futureInc, m.Inc = m.Inc, 0
+	}
+	if refuted := !rec.suspectUntil.IsZero() && m.Status == StatusAlive && m.Inc == before.Inc; refuted {
+		r.monitor.NoteOverload(r.uptime(now))
 	}
 	r.indexAddr(rec, m)
 	rec.member, rec.suspectUntil = m, time.Time{}

@@ -18,6 +18,8 @@ const (
 	hiccupPeriod = 2 * time.Second
 	// WarmupPeriod is how long after its start a node is warming up.
 	WarmupPeriod = 30 * time.Second
+	// MaxWarmup limits the extensions of that period; see [Monitor.NoteOverload].
+	MaxWarmup = 3 * time.Minute
 	// IsolatedAfter is how long a node may lack all its links before it is isolated. It leaves time
 	// for a dial to time out and be repeated.
 	IsolatedAfter = 8 * time.Second
@@ -45,7 +47,8 @@ type Monitor struct {
 	Members int
 
 	starvedUntil  time.Time
-	linklessSince time.Time // zero unless the node lacks all its links
+	lastOverload  time.Duration // the uptime at the last sign of overload during the warm-up
+	linklessSince time.Time     // zero unless the node lacks all its links
 	isolated      bool
 	pings         uint64 // see NotePings
 	pingedUntil   time.Time
@@ -62,6 +65,18 @@ func (m *Monitor) TimerFired(due, now time.Time) (late bool) {
 	}
 	m.starvedUntil = now.Add(period)
 	return true
+}
+
+// NoteOverload records repeated late timers, or a member that has refuted its failure. That restarts the
+// warm-up unless it has ended, because a slow mass start keeps the seeds busy for longer than the other nodes.
+func (m *Monitor) NoteOverload(uptime time.Duration) {
+	if m.warmingUp(uptime) {
+		m.lastOverload = max(m.lastOverload, uptime)
+	}
+}
+
+func (m *Monitor) warmingUp(uptime time.Duration) bool {
+	return uptime < min(m.lastOverload+WarmupPeriod, MaxWarmup)
 }
 
 // NoteLinks records whether the node wants links to live members, and has no working link at all.
@@ -102,5 +117,5 @@ func (m *Monitor) large() bool { return m.Members > overlay.MaxComplete }
 
 // Local returns the condition of this node, whose process has been running for uptime.
 func (m *Monitor) Local(now time.Time, uptime time.Duration) Local {
-	return Local{Large: m.large(), Starved: now.Before(m.starvedUntil), WarmingUp: uptime < WarmupPeriod, Isolated: m.isolated}
+	return Local{Large: m.large(), Starved: now.Before(m.starvedUntil), WarmingUp: m.warmingUp(uptime), Isolated: m.isolated}
 }
