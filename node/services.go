@@ -31,6 +31,10 @@ func (n *Node) OfferService(ctx context.Context, s client.Service, isOffered fun
 	return n.services.Offer(ctx, s, isOffered)
 }
 
+// ServiceBridge returns the means to publish the services of a Consul agent as this node's. It exists
+// for "meshkv agent", and is not covered by the compatibility promise.
+func (n *Node) ServiceBridge() services.Bridge { return n.services.Bridge() }
+
 // Hold creates an entry that exists until the hold is closed or the node stops. If the
 // process dies, other nodes notice when the node counts as failed: a held key is then
 // hidden, and a held service is critical. ctx limits only the creation.

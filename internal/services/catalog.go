@@ -118,7 +118,7 @@ func New(cfg Config) (*Catalog, error) {
 		node: cfg.Self.Name, store: store{cfg.Dir}, dial: cfg.Dial, level: cfg.Level,
 		log: cfg.Logger, metrics: c.metrics, unsaved: make(chan struct{}, 1),
 		entries: make(map[string]*entry), checks: make(map[string]*check), declared: make(map[string]*definition),
-		lagging: make(map[string]postponed),
+		lagging: make(map[string]postponed), bridgeState: bridgeState{shadowed: make(map[string]BridgedService), bridgeProblems: make(map[string]problem.Problem)},
 		publisher: publisher{
 			heartbeatDue: make(chan struct{}, 1), starting: true,
 			address: cfg.Self.Address, inc: cfg.Self.Inc, stale: make(map[string]bool), clock: &c.view.clock,
@@ -173,6 +173,7 @@ func (c *Catalog) restore(now time.Time) error {
 		// peers that did not see it fail, but does not vouch for them itself.
 		r.keepsRecords, c.view.liveness.returned[r.node] = true, now.Add(reconfirmTimeout)
 	}
+	r.inheritBridgedChecks()
 	for _, d := range stored.definitions {
 		if err := r.admit(d); err != nil {
 			return fmt.Errorf("load the registered service in %s: %w", r.store.path(d), err)
@@ -182,10 +183,10 @@ func (c *Catalog) restore(now time.Time) error {
 	return nil
 }
 
-// Warnings returns a problem for each stored definition that is still damaged, and one for
-// maintenance that is not on disk.
+// Warnings returns a problem for each stored definition that is still damaged, one for
+// maintenance that is not on disk, and those of the bridge.
 func (c *Catalog) Warnings() (all []problem.Problem) {
-	all = c.registry.laggingWarnings()
+	all = append(c.registry.laggingWarnings(), c.registry.bridgeWarnings()...)
 	for _, path := range c.damaged {
 		if _, err := c.registry.store.read(path); errors.Is(err, errDamaged) {
 			all = append(all, problem.Problem{

@@ -19,6 +19,8 @@ import (
 // empty ID selects the node's own definition. The caller holds r.mu.
 func (r *registry) find(allow Authorizer, id string) (definition, error) {
 	switch e := r.entries[id]; {
+	case e != nil && e.bridged != nil:
+		return definition{}, cmp.Or(allow(e.Service.Name), errBridged(id))
 	case e != nil:
 		return *e.definition, allow(e.Service.Name)
 	case id == "":
@@ -75,6 +77,11 @@ func (r *registry) register(allow Authorizer, s client.Service, o client.Registe
 func (r *registry) registered(allow Authorizer, s client.Service, o client.RegisterOptions) (definition, error) {
 	next := definition{Service: s, transient: o.Transient}
 	if r.clientEntry(s.ID) == nil {
+		if e := r.entries[s.ID]; e != nil && e.bridged != nil {
+			if err := allow(e.Service.Name); err != nil {
+				return next, err
+			}
+		}
 		if o.Transient {
 			next = r.withAdditions(next)
 		}
@@ -177,7 +184,7 @@ func (r *registry) hold(s client.Service) (release func(), err error) {
 	switch e := r.clientEntry(s.ID); {
 	case r.closed:
 		return nil, client.ErrDraining
-	case e != nil && (!e.held || e.key != keyOf(r.node, &s)):
+	case e != nil && (!e.held || e.key != keyOf(r.node, &s)), r.bridgesOtherService(&s):
 		return nil, fmt.Errorf("%w: the service ID %q is already registered at node %s; deregister it, or choose another ID", client.ErrConflict, s.ID, r.node)
 	}
 	h := &holder{s}

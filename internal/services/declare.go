@@ -169,6 +169,9 @@ func (r *registry) redeclared(id string, was, now *definition) (*definition, err
 	was, now = cmp.Or(was, new(definition)), cmp.Or(now, new(definition))
 	var d definition
 	e := r.entries[id]
+	if e != nil && e.bridged != nil {
+		e = nil
+	}
 	if e != nil {
 		d = *e.definition
 	}

@@ -64,6 +64,7 @@ type definition struct {
 	restored        bool              // the definition was read from disk
 	declared        bool              // the service is from a file, and is transient too
 	offered         bool              // the service is the agent's own, and is transient too; see Catalog.Offer
+	bridged         *BridgedService   // nil unless the service is from a Bridge, and is transient too
 	scripts         map[string]Script // by check ID; such checks are always in transientChecks
 	transientChecks []string          // IDs of the checks that are not written to disk
 	addedChecks     []string          // IDs of the checks of a transient definition that are written to disk

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -58,6 +60,12 @@ func (r *registry) updateMeta(changes map[string]string) error {
 		return invalid("the node's metadata: %v", err)
 	}
 	r.meta.Store(&meta)
+	r.publishOwnRecord()
+	return nil
+}
+
+// publishOwnRecord publishes a change of the node's metadata or bridged checks. The caller holds r.mu.
+func (r *registry) publishOwnRecord() {
 	switch e := r.entries[""]; {
 	case e != nil:
 		r.publishEntry(e)
@@ -67,8 +75,10 @@ func (r *registry) updateMeta(changes map[string]string) error {
 	default:
 		r.publish(r.ownKey())
 	}
-	return nil
 }
+
+// needsMetaRecord reports whether the node has a record of its own even without checks. The caller holds r.mu.
+func (r *registry) needsMetaRecord() bool { return len(r.nodeMeta())+len(r.bridgedChecks) > 0 }
 
 // ownKey returns the key of the node's own record.
 func (r *registry) ownKey() string { return keyOf(r.node, &client.Service{}) }
@@ -86,5 +96,5 @@ func (r *registry) wouldDropNodeChecks(key string) bool {
 	}
 	value, _ := r.published(key) // without a replica there is no record
 	previous := decodeRecord(key, value)
-	return previous != nil && len(previous.Checks) > 0
+	return previous != nil && slices.ContainsFunc(previous.Checks, func(c client.CheckResult) bool { return !strings.HasPrefix(c.ID, BridgedPrefix) })
 }

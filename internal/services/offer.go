@@ -172,10 +172,10 @@ func (r *registry) withdraw(id string) error {
 	return err
 }
 
-// clientEntry returns the entry with the given ID, or nil if there is none or it is only offered.
+// clientEntry returns the entry with the given ID, or nil if there is none or it is only offered or bridged.
 // The caller holds r.mu.
 func (r *registry) clientEntry(id string) *entry {
-	if e := r.entries[id]; e != nil && !e.offered {
+	if e := r.entries[id]; e != nil && !e.offered && e.bridged == nil {
 		return e
 	}
 	return nil

@@ -52,7 +52,7 @@ func (r *registry) wanted(key string) []byte {
 	if e := r.entryAt(key); e != nil {
 		return e.value
 	}
-	if len(r.nodeMeta()) > 0 && key == r.ownKey() {
+	if r.needsMetaRecord() && key == r.ownKey() {
 		value, _ := json.Marshal(r.metaRecord()) // a record always marshals
 		return value
 	}
@@ -220,7 +220,7 @@ func (r *registry) attach(replica *Replica) {
 		keys = append(keys, e.key)
 	}
 	r.publish(keys...)
-	if len(r.nodeMeta()) > 0 { // repair knows when it may replace the record of the previous run
+	if r.needsMetaRecord() { // repair knows when it may replace the record of the previous run
 		r.stale[r.ownKey()] = true
 		r.failed()
 	}
@@ -308,5 +308,5 @@ func (r *registry) hasStale() bool {
 func (r *registry) isEmpty() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.entries) == 0 && len(r.nodeMeta()) == 0
+	return len(r.entries) == 0 && !r.needsMetaRecord()
 }

@@ -58,8 +58,11 @@ func (r *registry) recheck(self Member, service string, maxAge time.Duration) []
 		in := &instances[i]
 		for j := range in.Checks {
 			result := &in.Checks[j]
+			if e := r.entries[in.Service.ID]; e != nil && e.bridged != nil && maxAge < bridgedResultAge {
+				result.Status = ""
+			}
 			c := r.checks[result.ID]
-			if c == nil || c.serviceID != in.Service.ID { // maintenance, or just deregistered
+			if c == nil || c.serviceID != in.Service.ID { // maintenance, bridged, or just deregistered
 				continue
 			}
 			result.Status, result.Output = c.statusSince(now.Add(-maxAge))

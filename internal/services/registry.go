@@ -43,6 +43,7 @@ type registry struct {
 	closed   bool
 	publisher
 	previousRun
+	bridgeState
 }
 
 // An entry is an installed definition.
@@ -179,6 +180,9 @@ func countProbes(checks []client.HealthCheck) (n int) {
 // definition is unchanged keeps running. The caller holds r.mu.
 func (r *registry) install(id string, next *definition) {
 	old := r.entries[id]
+	if next == nil {
+		next = r.unshadow(id)
+	}
 	if old != nil && old.held && old.Maintenance || next != nil && next.held {
 		wait.Notify(r.unsaved) // see saveHeldMarks
 	}
@@ -200,6 +204,12 @@ func (r *registry) install(id string, next *definition) {
 		r.inherit(e, states)
 	} else {
 		e.holders, e.last = old.holders, old.last
+		if old.bridged != nil && next.bridged == nil {
+			r.shadowed[id] = *old.bridged
+			if old.key == e.key {
+				e.takeOver(old.bridged, states)
+			}
+		}
 		for _, def := range old.Service.Checks {
 			c, at := r.checks[def.ID], indexOfCheck(next.Service.Checks, def.ID)
 			if at < 0 || !reflect.DeepEqual(def, next.Service.Checks[at]) || !reflect.DeepEqual(c.script, next.scripts[def.ID]) {
@@ -243,6 +253,11 @@ func (r *registry) recordOf(e *entry, latest bool) *record {
 			result.Output = truncate(c.publishedOutput, maxRecordOutput/len(e.Service.Checks))
 		}
 		rec.Checks = append(rec.Checks, result)
+	}
+	if e.bridged != nil {
+		rec.Checks = append(rec.Checks, e.bridged.Checks...)
+	} else if e.Service.ID == "" {
+		rec.Checks = append(rec.Checks, r.bridgedChecks...)
 	}
 	if e.Maintenance {
 		result := client.CheckResult{ID: serviceMaintenancePrefix + e.Service.ID, Name: "Service Maintenance Mode", Type: client.CheckTypeMaintenance, Notes: e.Reason, Status: client.CheckCritical}

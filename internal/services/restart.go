@@ -110,6 +110,10 @@ func (r *registry) leftover(key string) *record {
 // states. The caller holds r.mu.
 func (r *registry) inherit(e *entry, states map[string]checkState) {
 	previous := r.leftover(e.key)
+	if e.bridged != nil { // its source has the current health
+		e.last = previous
+		return
+	}
 	// A run that sets Inc also writes heartbeats, unless its disk is full.
 	outdated := r.revoked && time.Now().Before(r.graceEnds) || r.noHeartbeat && previous != nil && previous.Inc != ""
 	marked := e.held && r.marks[e.mark()] && time.Now().Before(r.graceEnds)

@@ -45,15 +45,16 @@ var commandPlans = []struct{ name, plan, commands string }{
 var commandsWithoutStep = map[string]string{
 	"it changes nothing": "get, ls, watch, history, keyspace ls, keyspace info, keyspace check, status, members, doctor, top, wait, " +
 		"locks ls, sessions ls, service ls, files status, files history, counter get, set ls, map get, flag get, log ls, bounded get, " +
-		"net ls, net status, ca show, ca export, debug, reachability, rtt, diff, digest, version, completion, healthcheck",
-	"it changes only local files, which a node reads when it starts":   "ca init, ca extend",
-	"every plan starts its nodes with it":                              "agent",
-	"it only chooses the settings of an agent":                         "demo, dev, init, join",
-	"it serves a web page, which uses the same API as the commands":    "ui",
-	"it changes the kernel's network, which jepsen/containers tests":   "net run, net leave, net guard, net wireguard",
-	"it calls the API of Kubernetes, which compat/kubernetes tests":    "kubernetes-setup, kubernetes-pre-stop",
-	"it runs until it is stopped; a workload makes the same API calls": "lock, elect, hold, service run, files sync",
-	"a workload makes the same API call, and has an exact checker":     "cas, counter reset",
+		"net ls, net status, ca show, ca export, debug, reachability, rtt, diff, digest, version, completion, healthcheck, compare-consul",
+	"it writes through Consul's API, as the workload of Consul's keys does": "copy-consul",
+	"it changes only local files, which a node reads when it starts":        "ca init, ca extend",
+	"every plan starts its nodes with it":                                   "agent",
+	"it only chooses the settings of an agent":                              "demo, dev, init, join",
+	"it serves a web page, which uses the same API as the commands":         "ui",
+	"it changes the kernel's network, which jepsen/containers tests":        "net run, net leave, net guard, net wireguard",
+	"it calls the API of Kubernetes, which compat/kubernetes tests":         "kubernetes-setup, kubernetes-pre-stop",
+	"it runs until it is stopped; a workload makes the same API calls":      "lock, elect, hold, service run, files sync",
+	"a workload makes the same API call, and has an exact checker":          "cas, counter reset",
 }
 
 // TestEveryCommandIsAccountedFor makes the author of a new command add a step, or state why it needs none.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/fakeconsul"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
@@ -80,6 +81,8 @@ func (s *service) setRunning(up bool) {
 type services struct {
 	web  [2]*service // the instances of "web", of which one runs at a time
 	site *service    // the server that reads the pushed files
+
+	consul *fakeconsul.Agent // nil unless the plan has the feature "bridge"
 }
 
 func (r *faultRun) newServices(n *managedNode) services {
@@ -120,6 +123,11 @@ func (r *faultRun) equip(n *managedNode) {
 	}
 	all := r.newServices(n)
 	all.setRunning(true) // before the agent's first health checks
+	if r.feature(bridgeFeature) != nil {
+		all.consul = r.startConsul(n)
+		n.flags = append(n.flags, "--consul-bridge", all.consul.Addr(), "--consul-bridge-export")
+		define(exportedService, exportedService, all.site, time.Second)
+	}
 	r.services[n] = all
 	if r.feature(discoveryFeature) != nil {
 		define("blue", "web", all.web[0], time.Second)
@@ -189,6 +197,9 @@ func (r *faultRun) stopHosts() {
 	}
 	for _, all := range r.services {
 		all.setRunning(false)
+		if all.consul != nil {
+			all.consul.Close()
+		}
 	}
 }
 

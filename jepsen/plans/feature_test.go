@@ -75,7 +75,7 @@ const (
 // newFeatures returns all features. It only captures r.
 func newFeatures(r *faultRun) []*feature {
 	return slices.Concat(r.keyFeatures(), r.dataTypeFeatures(), r.endpointFeatures(),
-		[]*feature{r.discovery(), r.pushes(), r.networks(), r.cronJobs(), r.leaders(), r.owners()})
+		[]*feature{r.discovery(), r.bridge(), r.pushes(), r.networks(), r.cronJobs(), r.leaders(), r.owners()})
 }
 
 // uniqueValue returns a value that a search of a disk does not find by chance. See findValue.

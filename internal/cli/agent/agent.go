@@ -49,7 +49,7 @@ type Options struct {
 	// Reload triggers a reload of the configuration and service files for each value that it
 	// delivers, typically SIGHUP. It may be nil.
 	Reload <-chan os.Signal
-	// LookupEnv reads GOGC, GOMEMLIMIT and the OpenTelemetry variables. Default:
+	// LookupEnv reads GOGC, GOMEMLIMIT, and the variables of OpenTelemetry and Consul. Default:
 	// [os.LookupEnv].
 	LookupEnv func(name string) (string, bool)
 	// System opens the listeners. Default: [OSSystem].
@@ -69,6 +69,11 @@ func (o *Options) setDefaults() {
 	if o.System == nil {
 		o.System = OSSystem{}
 	}
+}
+
+func (o *Options) getenv(name string) string {
+	value, _ := o.LookupEnv(name)
+	return value
 }
 
 // An Agent is a running node with its endpoints. The caller must call either
@@ -123,6 +128,10 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
+	bridged, err := o.bridgeClient()
+	if err != nil {
+		return nil, err
+	}
 	tuneGC(o.LookupEnv)
 	setMemoryLimit(memory, o.LookupEnv)
 	if err := failpoint.Start(); err != nil {
@@ -131,10 +140,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if o.QuietIfSecured && s.secured() {
 		c.level.Set(slog.LevelWarn)
 	}
-	spans, err := traces.New(func(name string) string {
-		value, _ := o.LookupEnv(name)
-		return value
-	}, node.Version(), log)
+	spans, err := traces.New(o.getenv, node.Version(), log)
 	if err != nil { // not fatal: the variables may be meant for other applications
 		log.Warn("tracing is disabled because of an invalid OpenTelemetry configuration", "err", err)
 	}
@@ -188,6 +194,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	}
 	a.skippedFiles, a.misspelled = fromFiles.Skipped, fromFiles.Misspelled
 	c.onServiceFiles(s.ServiceFiles, a.reloadServiceFiles)
+	a.startBridge(ctx, bridged)
 	if err := a.serveConsul(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}

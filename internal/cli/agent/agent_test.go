@@ -21,6 +21,10 @@ func (s virtualSystem) ListenUDP(addr string) (net.PacketConn, error) {
 	return s.machine.Host.ListenUDP(addr)
 }
 
+func (s virtualSystem) Dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	return s.machine.Host.DialTCP(ctx, addr)
+}
+
 func (s virtualSystem) Configure(cfg *node.Config) {
 	m := &s.machine.Config
 	cfg.Network, cfg.Listen, cfg.Now = m.Network, m.Listen, m.Now

@@ -30,6 +30,14 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 		}
 	}
 
+	bridged, err := o.bridgeClient()
+	if bridged != nil {
+		_, err = bridged.Token()
+	}
+	if err != nil {
+		errs = append(errs, err)
+	}
+
 	// Remove the invalid settings that validate has already reported, so that
 	// node.Check does not report them again.
 	s.Join = slices.DeleteFunc(slices.Clone(s.Join), isBareToken)

@@ -77,6 +77,7 @@ type Settings struct {
 	ServiceFiles        []string
 	ScriptChecks        bool
 	ConsulNodeTimeout   time.Duration
+	ConsulBridge        BridgeSettings
 	DNS                 DNSSettings
 }
 
@@ -143,6 +144,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.Var(&s.RedisStrong, "redis-strong", "comma-separated numbers of the Redis databases that are strong, or 'all'; they are created on first use (default: none)")
 	f.BoolVar(&s.RedisLenientScripts, "redis-lenient-scripts", false, "let a Lua script catch the error of a Redis feature that meshkv lacks, and keep its earlier writes, instead of stopping it")
 	s.addConsulFlags(f)
+	s.ConsulBridge.addFlags(f)
 	s.DNS.addFlags(f)
 }
 

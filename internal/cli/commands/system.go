@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"net"
 	"os"
 
 	"github.com/meshkv/meshkv/internal/cli/agent"
@@ -13,8 +12,6 @@ import (
 // command runs on. Tests replace it to run agents on an in-memory network.
 type System interface {
 	agent.System
-	// Dial is like [net.Dialer.DialContext]. API clients do not use it.
-	Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	// Journal returns the end of the meshkv service's log, which is available
 	// even when the node is down.
 	Journal(ctx context.Context) ([]byte, error)
@@ -24,10 +21,6 @@ type System interface {
 
 // osSystem is the real machine.
 type osSystem struct{ agent.OSSystem }
-
-func (osSystem) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, network, addr)
-}
 
 func (osSystem) CanSudo() bool { return os.Geteuid() > 0 } // Geteuid returns -1 on Windows
 

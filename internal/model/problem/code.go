@@ -48,6 +48,7 @@ const (
 	DiskUnwritable     Code = "disk_unwritable"     // the data directory cannot be written
 	StoreDamaged       Code = "store_damaged"       // the data directory keeps the files of a damaged store, in the directory in Subject
 	ServiceDamaged     Code = "service_damaged"     // the file in Subject, which held a registered service, is damaged
+	ConsulBridge       Code = "consul_bridge"       // the bridge to the Consul agent on this host has failed at the task in Subject
 	MaintenanceUnsaved Code = "maintenance_unsaved" // the node in Subject has no disk space to store a change of maintenance
 	Files              Code = "files"               // file descriptors are running out
 	Connections        Code = "connections"         // the connection limit in Subject is nearly reached

@@ -1,0 +1,236 @@
+// Package consulcompare compares the instances and the keys of Consul with those of meshkv, and copies keys
+// between the two. It implements "meshkv compare-consul" and "meshkv copy-consul".
+package consulcompare
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/consulbridge"
+	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/services"
+)
+
+// A Report is the result of a comparison, and the JSON of "meshkv compare-consul".
+type Report struct {
+	Instances   int          `json:"instances"` // that both systems have
+	Keys        int          `json:"keys"`      // likewise
+	Differences []Difference `json:"differences"`
+	// Notes says what the move must still take care of, although the systems agree.
+	Notes []string `json:"notes"`
+}
+
+// A Difference is an instance or a key on which the systems disagree.
+type Difference struct {
+	Kind   string `json:"kind"`           // "instance" or "key"
+	Name   string `json:"name"`           // SERVICE/ID, or the key
+	Node   string `json:"node,omitempty"` // of an instance
+	Reason string `json:"reason"`
+}
+
+// An Entry is an instance in Consul's catalog.
+type Entry struct {
+	Node    struct{ Node, Address string }
+	Service consulclient.Service
+	Checks  []consulclient.Check
+}
+
+// ReadCatalog returns all instances in Consul's catalog, except those of its servers.
+func ReadCatalog(ctx context.Context, c *consulclient.Client) (all []Entry, err error) {
+	if _, err := c.Verify(ctx); err != nil {
+		return nil, err
+	}
+	var names map[string][]string
+	if err := c.Get(ctx, "catalog/services", "", &names); err != nil {
+		return nil, err
+	}
+	read := map[string]bool{"consul": true}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		var entries []Entry
+		if lower := strings.ToLower(name); !read[lower] { // Consul ignores the case in a query
+			read[lower], err = true, c.Get(ctx, "health/service/"+name, "", &entries)
+		}
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, entries...)
+	}
+	return all, nil
+}
+
+func (e *Entry) host() string { return strings.Trim(cmp.Or(e.Service.Address, e.Node.Address), "[]") }
+
+// isExternal reports whether the entry's node has no Consul agent.
+func (e *Entry) isExternal() bool {
+	return !slices.ContainsFunc(e.Checks, func(c consulclient.Check) bool { return c.CheckID == "serfHealth" })
+}
+
+func (e *Entry) status() client.CheckStatus {
+	for _, status := range []client.CheckStatus{client.CheckCritical, client.CheckWarning} {
+		if slices.ContainsFunc(e.Checks, func(c consulclient.Check) bool { return c.Status == status }) {
+			return status
+		}
+	}
+	return client.CheckPassing
+}
+
+// An instanceID identifies an instance in both systems. node is Consul's name for the host.
+type instanceID struct{ node, service, id string }
+
+// A comparison holds meshkv's side.
+type comparison struct {
+	Report
+	consulName map[string]string // of each node
+	hasBridge  map[string]bool   // by Consul's name, for each node
+	instances  []client.ServiceInstance
+	index      map[instanceID]int
+	matched    map[int]bool
+}
+
+// Services compares Consul's catalog with all instances and nodes of meshkv.
+func Services(consul []Entry, meshkv client.ServiceResult) Report {
+	c := comparison{consulName: map[string]string{}, hasBridge: map[string]bool{}, index: map[instanceID]int{}, matched: map[int]bool{}}
+	c.Differences, c.Notes = []Difference{}, []string{}
+	c.addNodes(meshkv.Nodes)
+	for _, in := range meshkv.Instances {
+		if !strings.EqualFold(in.Service.Name, "consul") {
+			c.index[instanceID{c.consulName[in.Node.Name], strings.ToLower(in.Service.Name), in.Service.ID}] = len(c.instances)
+			c.instances = append(c.instances, in)
+		}
+	}
+	for i := range consul {
+		if reason := c.match(&consul[i]); reason != "" {
+			e := &consul[i]
+			c.Differences = append(c.Differences, Difference{"instance", e.Service.Service + "/" + e.Service.ID, e.Node.Node, reason})
+		}
+	}
+	var bridged []string
+	for i := range c.instances {
+		in := &c.instances[i]
+		if consulbridge.IsBridged(in) {
+			bridged = append(bridged, in.Node.Name)
+		}
+		if !c.matched[i] {
+			c.Differences = append(c.Differences, Difference{"instance", in.Service.Name + "/" + in.Service.ID, in.Node.Name, c.whyNotInConsul(in)})
+		}
+	}
+	if count := len(bridged); count > 0 {
+		c.Notes = append(c.Notes, fmt.Sprintf("%s would disappear with the bridge, on %s", display.Plural(count, "instance"), list(bridged)))
+	}
+	return c.Report
+}
+
+// addNodes records which Consul node each node follows, and notes the checks that only Consul has.
+func (c *comparison) addNodes(nodes []client.ServiceNode) {
+	for _, n := range nodes {
+		name, bridged := n.Name, false
+		var checks []string
+		for _, check := range n.Checks {
+			id, fromConsul := strings.CutPrefix(check.ID, services.BridgedPrefix)
+			switch {
+			case check.ID == consulbridge.NodeCheck:
+				name, bridged = check.Notes, true
+			case fromConsul && !slices.ContainsFunc(n.Checks, func(own client.CheckResult) bool { return own.ID == id }):
+				checks = append(checks, id)
+			}
+		}
+		c.consulName[n.Name], c.hasBridge[name] = name, bridged
+		if !strings.EqualFold(name, n.Name) {
+			c.Notes = append(c.Notes, fmt.Sprintf("the node %s is called %s in Consul, so its DNS name differs", n.Name, name))
+		}
+		if len(checks) > 0 {
+			c.Notes = append(c.Notes, fmt.Sprintf("these checks of the node %s would end with the bridge: %s", n.Name, list(checks)))
+		}
+	}
+}
+
+// match finds e in meshkv, and returns how it differs there, or "".
+func (c *comparison) match(e *Entry) (reason string) {
+	id := instanceID{e.Node.Node, strings.ToLower(e.Service.Service), e.Service.ID}
+	if consulbridge.IsCopy(&e.Service) {
+		id.id = strings.TrimPrefix(id.id, consulbridge.CopyPrefix)
+	}
+	if e.isExternal() {
+		return c.matchExternal(e)
+	}
+	i, found := c.index[id]
+	bridged, known := c.hasBridge[e.Node.Node]
+	switch {
+	case found && c.matched[i]:
+		return "twice in Consul"
+	case found:
+		c.matched[i] = true
+		c.Instances++
+		return differenceOf(e, &c.instances[i])
+	case e.Service.Kind != "":
+		return "only in Consul: meshkv has no service mesh"
+	case !known:
+		return "only in Consul: its host has no meshkv agent with a working --consul-bridge"
+	case !bridged:
+		return "only in Consul: the meshkv agent on its host has no working --consul-bridge"
+	}
+	return "only in Consul: see 'meshkv status' on its host"
+}
+
+// matchExternal accepts any instances with the address of e, because several meshkv agents may register an external service.
+func (c *comparison) matchExternal(e *Entry) (reason string) {
+	found := false
+	for i := range c.instances {
+		if in := &c.instances[i]; strings.EqualFold(in.Service.Name, e.Service.Service) && strings.EqualFold(in.Host(), e.host()) && in.Service.Port == e.Service.Port {
+			found, c.matched[i] = true, true
+		}
+	}
+	if !found {
+		return "only in Consul: no bridge sees an external service, so register it at meshkv"
+	}
+	c.Instances++
+	return ""
+}
+
+func (c *comparison) whyNotInConsul(in *client.ServiceInstance) string {
+	switch {
+	case consulbridge.IsBridged(in):
+		return "only in meshkv: its Consul agent is down, or may not register it in the catalog"
+	case !c.hasBridge[c.consulName[in.Node.Name]]:
+		return "only in meshkv: its host has no working --consul-bridge"
+	}
+	return "only in meshkv: its host needs a working --consul-bridge-export"
+}
+
+func differenceOf(e *Entry, in *client.ServiceInstance) string {
+	meta := maps.Clone(e.Service.Meta)
+	delete(meta, consulbridge.CopyMark)
+	var all []string
+	for _, field := range []struct {
+		name           string
+		consul, meshkv any
+	}{
+		{"health", e.status(), in.Status},
+		{"address", strings.ToLower(e.host()), strings.ToLower(in.Host())},
+		{"port", e.Service.Port, in.Service.Port},
+		{"tags", slices.Sorted(slices.Values(e.Service.Tags)), slices.Sorted(slices.Values(in.Service.Tags))},
+		{"metadata", meta, in.Service.Meta},
+		{"weights", e.Service.Weights, in.Service.Weights},
+	} {
+		if a, b := fmt.Sprint(field.consul), fmt.Sprint(field.meshkv); a != b {
+			all = append(all, fmt.Sprintf("%s: %s in Consul, %s in meshkv", field.name, a, b))
+		}
+	}
+	return strings.Join(all, "; ")
+}
+
+// list joins the first few distinct names.
+func list(names []string) string {
+	const shown = 10
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if len(names) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,56 @@
+package consulcompare
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/consulbridge"
+	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
+)
+
+func TestServices(t *testing.T) {
+	nodes := []client.ServiceNode{
+		{Name: "a", Address: "10.0.0.1", Checks: []client.CheckResult{{ID: consulbridge.NodeCheck, Notes: "old-a"}}},
+		{Name: "b", Address: "10.0.0.2"},
+	}
+	entry := func(node string, edit func(*Entry)) Entry {
+		e := Entry{Service: consulclient.Service{ID: "web", Service: "Web", Port: 80}, Checks: []consulclient.Check{{CheckID: "serfHealth"}}}
+		e.Node.Node, e.Node.Address = node, "10.0.0.1"
+		if edit != nil {
+			edit(&e)
+		}
+		return e
+	}
+	web := func(node int) client.ServiceInstance {
+		return client.ServiceInstance{Service: client.Service{Name: "web", ID: "web", Address: "10.0.0.1", Port: 80}, Node: nodes[node], Status: client.CheckPassing}
+	}
+	asCopy := func(e *Entry) {
+		e.Service.ID, e.Service.Meta = consulbridge.CopyPrefix+"web", map[string]string{consulbridge.CopyMark: "1"}
+	}
+	external := func(e *Entry) { e.Checks = nil }
+	type entries = []Entry
+	type instances = []client.ServiceInstance
+	for name, c := range map[string]struct {
+		consul entries
+		meshkv instances
+		want   string
+	}{
+		"equal":          {entries{entry("old-a", nil)}, instances{web(0)}, ""},
+		"copy":           {entries{entry("old-a", asCopy)}, instances{web(0)}, ""},
+		"copy and twin":  {entries{entry("old-a", nil), entry("old-a", asCopy)}, instances{web(0)}, "twice in Consul"},
+		"health":         {entries{entry("old-a", func(e *Entry) { e.Checks[0].Status = client.CheckCritical })}, instances{web(0)}, "health: critical in Consul, passing in meshkv"},
+		"tags":           {entries{entry("old-a", func(e *Entry) { e.Service.Tags = []string{"v2"} })}, instances{web(0)}, "tags: [v2] in Consul"},
+		"no meshkv":      {entries{entry("c", nil)}, nil, "its host has no meshkv agent"},
+		"no bridge":      {entries{entry("b", nil)}, nil, "the meshkv agent on its host has no working"},
+		"no export":      {nil, instances{web(0)}, "--consul-bridge-export"},
+		"external":       {entries{entry("rds", external)}, nil, "external service"},
+		"moved external": {entries{entry("rds", external)}, instances{web(0), web(1)}, ""},
+	} {
+		got := Services(c.consul, client.ServiceResult{Nodes: nodes, Instances: c.meshkv})
+		if len(got.Differences) != min(len(c.want), 1) || !strings.Contains(fmt.Sprint(got.Differences), c.want) {
+			t.Errorf("%s: got %v, want %q", name, got.Differences, c.want)
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package consulclient
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+)
+
+// A Pair is a key with its value. Session is empty unless the key is a held lock.
+type Pair struct {
+	Key     string
+	Value   []byte
+	Flags   uint64
+	Session string
+}
+
+// Keys returns the keys with a prefix. It fails if the token may not read the prefix, which a listing alone would not show.
+func (c *Client) Keys(ctx context.Context, prefix string) (pairs []Pair, err error) {
+	if err := c.probe(ctx, "kv/"+prefix+unusedName); err != nil {
+		return nil, err
+	}
+	if err := c.Get(ctx, "kv/"+prefix, "recurse&consistent", &pairs); !errors.Is(err, errNotFound) {
+		return pairs, err
+	}
+	return nil, nil
+}
+
+// PutKey writes the value and the flags of p.
+func (c *Client) PutKey(ctx context.Context, p Pair) error {
+	_, err := c.Do(ctx, http.MethodPut, "kv/"+p.Key, "flags="+strconv.FormatUint(p.Flags, 10), p.Value)
+	return err
+}
+
+// DeleteKey deletes one key.
+func (c *Client) DeleteKey(ctx context.Context, key string) error {
+	_, err := c.Do(ctx, http.MethodDelete, "kv/"+key, "", nil)
+	return err
+}

@@ -1,0 +1,116 @@
+package consulbridge
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
+)
+
+const (
+	// CopyPrefix starts the ID of a copy. Consul has no conditional writes for services, so only an ID of
+	// its own keeps the bridge from replacing or deregistering what an application has just registered.
+	CopyPrefix = "meshkv:"
+	// CopyMark is the key in a copy's metadata whose value is a hash of the definition.
+	CopyMark = "meshkv_copy"
+
+	// A copy is critical copyTTL after its meshkv agent has stopped, and Consul removes it after copyLifetime.
+	copyTTL      = 30 * time.Second
+	copyLifetime = time.Hour
+)
+
+// IsCopy reports whether an [Exporter] has registered s.
+func IsCopy(s *consulclient.Service) bool {
+	return strings.HasPrefix(s.ID, CopyPrefix) && s.Meta[CopyMark] != ""
+}
+
+// IsExported reports whether an instance gets a copy. Each system has a service "consul" of its own.
+func IsExported(in *client.ServiceInstance) bool {
+	return !IsBridged(in) && !strings.EqualFold(in.Service.Name, "consul")
+}
+
+// copyOf returns the registration of an instance at Consul.
+func copyOf(in *client.ServiceInstance) consulclient.Registration {
+	s := &in.Service
+	r := consulclient.Registration{Name: s.Name, Service: consulclient.Service{
+		ID: CopyPrefix + s.ID, Tags: s.Tags, Address: in.Host(), Port: s.Port, Meta: make(map[string]string), Weights: s.Weights, TaggedAddresses: s.TaggedAddresses,
+	}}
+	maps.Copy(r.Meta, s.Meta)
+	text, _ := json.Marshal(r) // a registration always marshals
+	r.Meta[CopyMark] = strconv.FormatUint(xxhash.Sum64(text), 16)
+	r.Check = consulclient.TTLCheck{
+		CheckID: "service:" + r.ID, Name: "Health in meshkv", Status: in.Status, TTL: copyTTL.String(), DeregisterCriticalServiceAfter: copyLifetime.String(),
+	}
+	return r
+}
+
+// A copyPlan lists the writes that make Consul's copies match the node's instances.
+type copyPlan struct {
+	register, update []consulclient.Registration // update has the copies whose status differs
+	current          []consulclient.Registration // these only need a heartbeat
+	remove           []string                    // IDs
+	outdated         []string                    // why registrations that replace a copy mislead Consul's clients
+}
+
+// planCopies compares the node's instances with a snapshot. An instance that is also registered at Consul gets no copy.
+func planCopies(instances []client.ServiceInstance, s snapshot) (p copyPlan) {
+	wanted := make(map[string]bool)
+	for i := range instances {
+		in := &instances[i]
+		if !IsExported(in) {
+			continue
+		}
+		if twin, ok := s.services[in.Service.ID]; ok && strings.EqualFold(twin.Service, in.Service.Name) {
+			if difference := s.difference(in, twin); difference != "" {
+				p.outdated = append(p.outdated, fmt.Sprintf("%q %s", twin.ID, difference))
+			}
+			continue
+		}
+		r := copyOf(in)
+		have, exists := s.services[r.ID]
+		check, hasCheck := s.checks[r.Check.CheckID]
+		switch wanted[r.ID] = true; {
+		case exists && !IsCopy(&have):
+			p.outdated = append(p.outdated, fmt.Sprintf("%q has the ID of a copy", r.ID))
+		case !hasCheck || have.Meta[CopyMark] != r.Meta[CopyMark]:
+			p.register = append(p.register, r)
+		case check.Status != in.Status:
+			p.update = append(p.update, r)
+		default:
+			p.current = append(p.current, r)
+		}
+	}
+	for id, have := range s.services {
+		if IsCopy(&have) && !wanted[id] {
+			p.remove = append(p.remove, id)
+		}
+	}
+	slices.Sort(p.remove)
+	return p
+}
+
+// difference says how Consul's own registration of an instance differs from the node's, or returns "".
+func (s snapshot) difference(in *client.ServiceInstance, twin consulclient.Service) string {
+	critical := false
+	for _, c := range s.checks {
+		critical = critical || c.Status == client.CheckCritical && (c.ServiceID == twin.ID || c.ServiceID == "")
+	}
+	switch {
+	case twin.Port != in.Service.Port || cmp.Or(twin.Address, in.Host()) != in.Host():
+		return "has another address there"
+	case critical && in.Status != client.CheckCritical:
+		return "is critical only there"
+	case !critical && in.Status == client.CheckCritical:
+		return "is critical only in meshkv"
+	}
+	return ""
+}

@@ -1,0 +1,141 @@
+package consulbridge
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/services"
+)
+
+const (
+	// heartbeatInterval is how often the exporter renews a copy, and how long it waits after Consul has rejected one.
+	heartbeatInterval = copyTTL / 3
+	// startGrace is how long the copies of a node's previous run stay, so that holds can return.
+	startGrace = 6 * time.Second
+	// outdatedAfter is how long two registrations of one instance may differ before that is a problem.
+	outdatedAfter = 30 * time.Second
+)
+
+// An Exporter registers copies of a node's services at a Consul agent, and keeps their health current. It
+// runs apart from the [Follower], because a write can block while Consul has no leader.
+type Exporter struct {
+	poller
+	catalog client.ServiceCatalog
+	bridge  services.Bridge
+
+	started  time.Time
+	agreedAt time.Time        // when no registration was last outdated
+	writes   map[string]write // the latest for each copy
+}
+
+// A write is an attempt to change a copy.
+type write struct {
+	at  time.Time
+	err error
+}
+
+func (w write) isRecent() bool       { return time.Since(w.at) < heartbeatInterval }
+func (w write) failedRecently() bool { return w.err != nil && w.isRecent() }
+
+// NewExporter returns an exporter that does nothing before Run.
+func NewExporter(n Node, consul *consulclient.Client) *Exporter {
+	now := time.Now()
+	return &Exporter{poller{consul: consul}, n.Services(), n.ServiceBridge(), now, now, make(map[string]write)}
+}
+
+// Run maintains the copies until ctx is done. They stay after that, so that a restart leaves no gap.
+func (e *Exporter) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		if p, err := e.plan(ctx); err == nil { // the follower reports why the agent is unreadable
+			e.apply(ctx, p)
+			e.report(ctx, p)
+		}
+		_ = wait.Sleep(ctx, pollInterval) // the loop checks ctx
+	}
+}
+
+func (e *Exporter) plan(ctx context.Context) (p copyPlan, err error) {
+	s, err := e.poll(ctx)
+	if err != nil {
+		return p, err
+	}
+	local, err := e.catalog.Local(ctx)
+	if err != nil {
+		return p, err
+	}
+	p = planCopies(local.Instances, s)
+	if slices.ContainsFunc(p.register, func(r consulclient.Registration) bool { return !e.writes[r.ID].failedRecently() }) {
+		_, err = e.consul.Verify(ctx) // the ACLs may hide a registration that needs no copy
+	}
+	return p, err
+}
+
+// apply executes p, the most urgent writes first. It stops once the plan may be outdated.
+func (e *Exporter) apply(ctx context.Context, p copyPlan) {
+	planned, known := time.Now(), make(map[string]bool)
+	try := func(id string, heartbeat bool, send func() error) {
+		known[id] = true
+		last := e.writes[id]
+		if resting := last.failedRecently() || heartbeat && last.isRecent(); !resting && time.Since(planned) < pollInterval {
+			e.writes[id] = write{time.Now(), send()}
+		}
+	}
+	update := func(r consulclient.Registration) func() error {
+		return func() error {
+			return e.consul.Put(ctx, "agent/check/update/"+r.Check.CheckID, map[string]client.CheckStatus{"Status": r.Check.Status})
+		}
+	}
+	for _, r := range p.update {
+		try(r.ID, false, update(r))
+	}
+	for _, id := range p.remove {
+		if time.Since(e.started) >= startGrace {
+			try(id, false, func() error {
+				_, err := e.consul.Do(ctx, http.MethodPut, "agent/service/deregister/"+id, "", nil)
+				return err
+			})
+		}
+	}
+	for _, r := range p.register {
+		try(r.ID, false, func() error { return e.consul.Put(ctx, "agent/service/register", r) })
+	}
+	slices.SortFunc(p.current, func(a, b consulclient.Registration) int { return e.writes[a.ID].at.Compare(e.writes[b.ID].at) })
+	for _, r := range p.current {
+		try(r.ID, true, update(r))
+	}
+	maps.DeleteFunc(e.writes, func(id string, _ write) bool { return !known[id] })
+}
+
+func (e *Exporter) report(ctx context.Context, p copyPlan) {
+	if ctx.Err() != nil {
+		return
+	}
+	var cause, fix string
+	for _, id := range slices.Sorted(maps.Keys(e.writes)) {
+		if err := e.writes[id].err; err != nil {
+			cause = fmt.Sprintf("this node cannot update the service %q at its Consul agent: %s", id, display.OneLine(err.Error()))
+			if fix = "change the registration at meshkv, so that Consul accepts it"; errors.Is(err, consulclient.ErrDenied) {
+				fix = `give the bridge's token write permission on service_prefix ""`
+			}
+			break
+		}
+	}
+	e.bridge.Report("export", cause, fix)
+
+	if cause = ""; len(p.outdated) == 0 {
+		e.agreedAt = time.Now()
+	} else if time.Since(e.agreedAt) >= outdatedAfter {
+		cause = fmt.Sprintf("services of this node are also registered at its Consul agent, and differ: %.600s", strings.Join(p.outdated, "; "))
+	}
+	e.bridge.Report("duplicate", cause, "deregister them at the system that their application no longer uses")
+}
