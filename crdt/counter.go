@@ -277,7 +277,7 @@ func counterOf(cells iter.Seq[*Cell]) counter {
 			}
 		} else if ch, ok := chainOf(cell.Path); ok {
 			c.totals[ch] = c.totals[ch].max(decodeTotal(cell.Value))
-			if ch.Inc == repairInc {
+			if ch.Inc == recordInc {
 				c.repairs = append(c.repairs, cell)
 			}
 		}

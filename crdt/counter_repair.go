@@ -8,16 +8,18 @@ import (
 	"github.com/meshkv/meshkv/internal/reversal"
 )
 
-// A repair stores its record in the cell of a chain that no process continues. The record follows a
-// running total that gives the repaired value to version 0.5, which reads only the totals.
+// A repair writes the cells of chains that no process continues. Their running totals give the repaired value
+// to version 0.5, which reads nothing else.
 const (
-	repairInc Inc = math.MaxUint64
-	// repairSeq is set in the sequence number of such a chain, because a reset prunes low numbers from its
-	// baseline. The other bits are 0 for the checkpoint, and the writer's incarnation for its reverted adds.
-	repairSeq uint64 = 1 << 63
+	// recordInc is the incarnation of the chains whose totals are followed by a record, which later versions read instead.
+	recordInc = math.MaxUint64
+	// plainInc is the incarnation of the chains without a record.
+	plainInc = math.MaxUint64 - 1
+	// repairSeq is set in the sequence number of both kinds, because a reset prunes low numbers from its baseline.
+	repairSeq = 1 << 63
 )
 
-var checkpointChain = chain{repairInc, repairSeq}
+var checkpointChain, revertedChain = chain{recordInc, repairSeq}, chain{recordInc, repairSeq + 1}
 
 // CounterParts returns the parts of [Resolution.CounterValue]. Like [Draft.Rewrite], it is not covered by
 // the compatibility promise.
@@ -51,7 +53,7 @@ func (c counter) parts() reversal.Counter {
 func addsUpTo(totals map[chain]total) reversal.Set {
 	ends := make(map[reversal.Series]reversal.Totals, len(totals))
 	for ch, t := range totals {
-		if ch.Inc != repairInc && ch != (chain{}) {
+		if ch.Inc != recordInc && ch != (chain{}) {
 			ends[reversal.Series{Inc: uint64(ch.Inc), Seq: ch.Seq}] = reversal.Totals{t.plus, t.minus}
 		}
 	}
@@ -88,11 +90,14 @@ func (d *Draft) RepairCounter(key string, r reversal.Repair, increment bool) (er
 		missing = reversal.Totals{} // one cell adds it
 		return d.replaceChain(key, base, ch, append(total{next[0], next[1]}.append(nil), record...))
 	}
+	if r.Plain && len(c.repairs) == 0 {
+		return write(chain{plainInc, repairSeq | r.PlainID}, nil)
+	}
 	if r.Checkpoint != nil {
 		err = write(checkpointChain, r.Checkpoint.Append(nil))
 	}
 	if err == nil && r.Reverted != nil {
-		err = write(chain{repairInc, repairSeq | uint64(d.r.inc)}, reversal.AppendReverted(nil, r.Reverted))
+		err = write(revertedChain, reversal.AppendReverted(nil, r.Reverted))
 	}
 	return err
 }

@@ -9,7 +9,7 @@
 package reversal
 
 import (
-	"cmp"
+	"hash/fnv"
 	"math"
 	"slices"
 )
@@ -29,9 +29,9 @@ type Counter struct {
 // A Checkpoint replaces all adds that a repair has seen with one value.
 type Checkpoint struct {
 	Value int64
-	// AsOf is the hybrid timestamp of the state that the repair has restored, or 0 for a value from a
-	// file. The earliest checkpoint wins, because its repair has passed the states that the others restore.
-	AsOf uint64
+	// AsOf dates the state that the repair has restored. The earliest checkpoint wins, because its repair has passed
+	// the states that the others restore, and so has seen their adds.
+	AsOf Age
 	// Seen has the adds of all live series, and of each process's newest cleared one.
 	Seen Set
 	// Adds has the adds that make up Value, as far as they are known. If the checkpoint loses, those that
@@ -39,9 +39,13 @@ type Checkpoint struct {
 	Adds Set
 }
 
+// An Age holds two hybrid timestamps: that of the oldest state from which a state derives through checkpoints, and
+// that of its own newest write. It is zero for a value from a file.
+type Age [2]uint64
+
 // winner returns the checkpoint in effect. c must have one.
 func (c Counter) winner() Checkpoint {
-	return slices.MinFunc(c.Checkpoints, func(a, b Checkpoint) int { return cmp.Compare(a.AsOf, b.AsOf) })
+	return slices.MinFunc(c.Checkpoints, func(a, b Checkpoint) int { return slices.Compare(a.AsOf[:], b.AsOf[:]) })
 }
 
 // Counted returns the adds that reads sum up, on top of the checkpoint or the initial value.
@@ -50,7 +54,7 @@ func (c Counter) Counted() Set {
 	if len(c.Checkpoints) > 0 {
 		seen := c.winner().Seen
 		if len(c.Checkpoints) > 1 {
-			newest := seen.newestSeqs()
+			newest := seen.newestSeqs() // seen omits the older cleared series of each process
 			for _, cp := range c.Checkpoints {
 				counted = counted.Union(cp.Adds.Filter(func(s Series) bool { return s.Seq >= newest[s.Inc] }))
 			}
@@ -87,24 +91,24 @@ func (c Counter) Sum() Totals {
 }
 
 // AsOf returns the [Checkpoint.AsOf] of a repair that returns to c, whose newest write has the given timestamp.
-func (c Counter) AsOf(newest uint64) uint64 {
+func (c Counter) AsOf(newest uint64) Age {
 	if len(c.Checkpoints) > 0 {
-		return min(newest, c.winner().AsOf)
+		return Age{min(newest, c.winner().AsOf[0]), newest}
 	}
-	return newest
+	return Age{newest, newest}
 }
 
 // A Goal describes the result that a repair wants.
 type Goal struct {
 	Value    int64
-	AsOf     uint64 // see Checkpoint.AsOf
-	Adds     Set    // the known adds that make up Value
-	Unwanted Set    // the adds to revert
-	History
+	AsOf     Age // see Checkpoint.AsOf
+	Adds     Set // the known adds that make up Value
+	Unwanted Set // the adds to revert
+	Removed
 }
 
-// A History summarizes the changes that a repair passes. Its zero value has passed none.
-type History struct {
+// Removed summarizes the adds that were removed by the changes which a repair passes.
+type Removed struct {
 	// Cleared has each process's newest series that has been removed. Deleted is the same for the series
 	// that come back whole if their writer has missed the removal; those of increments do not.
 	Cleared, Deleted Set
@@ -114,11 +118,20 @@ type History struct {
 type Repair struct {
 	Value      int64       // the result
 	Checkpoint *Checkpoint // nil if reverting adds suffices
-	Reverted   Set         // unless nil, replaces the set that this process has recorded
+	Reverted   Set         // unless nil, replaces the recorded set
 	Baseline   Set         // to be added to the counter's baseline
+
+	// Plain makes the repair add the difference to the series PlainID instead, unless the counter has records. An
+	// undo by version 0.5 would copy a deleted record, and assume that it counts as a running total.
+	Plain bool
+	// PlainID is equal for repairs that must count only once: all checkpoints, or those that revert the same adds.
+	PlainID uint64
 }
 
 // Repair returns the write that takes c to g. It reports false if a total would overflow.
+//
+// It prefers reverting adds, which combines with concurrent repairs. That fails if g needs something that c lacks,
+// or if the set of reverted adds is too large to store.
 func (c Counter) Repair(g Goal) (r Repair, ok bool) {
 	r = Repair{Value: g.Value}
 	r.Baseline = g.Deleted.Filter(func(s Series) bool { return c.Totals[s].empty() }).Without(c.Baseline)
@@ -131,6 +144,10 @@ func (c Counter) Repair(g Goal) (r Repair, ok bool) {
 		seen := c.Seen().Union(g.Cleared).Union(g.Adds).Newest().Union(c.Totals).Union(g.Deleted)
 		r.Checkpoint = &Checkpoint{Value: g.Value, AsOf: g.AsOf, Seen: UpTo(seen.Ends()), Adds: g.Adds.Limited()}
 		c.Reverted = c.Reverted.Without(g.Adds).Limited() // this matters only if the checkpoint loses
+	} else {
+		id := fnv.New64a()
+		id.Write(AppendReverted(nil, g.Unwanted))
+		r.PlainID = id.Sum64()
 	}
 	if hadReverted || len(g.Unwanted) > 0 {
 		r.Reverted = c.Reverted

@@ -1,6 +1,9 @@
 package reversal
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 // format is the first byte of each record.
 const format = 1
@@ -17,14 +20,15 @@ func DecodeReverted(b []byte) (Set, bool) {
 
 // Append appends the record of c.
 func (c *Checkpoint) Append(b []byte) []byte {
-	b = binary.AppendUvarint(binary.AppendUvarint(append(b, format), uint64(c.Value)), c.AsOf)
+	b = binary.AppendUvarint(binary.AppendUvarint(append(b, format), uint64(c.Value)), c.AsOf[0])
+	b = binary.AppendUvarint(b, c.AsOf[1])
 	return c.Adds.append(c.Seen.append(b))
 }
 
 // DecodeCheckpoint is the inverse of [Checkpoint.Append]. It reports false for malformed input.
 func DecodeCheckpoint(b []byte) (Checkpoint, bool) {
 	d := newDecoder(b)
-	c := Checkpoint{Value: int64(d.next()), AsOf: d.next(), Seen: d.set(), Adds: d.set()}
+	c := Checkpoint{Value: int64(d.next()), AsOf: Age{d.next(), d.next()}, Seen: d.set(), Adds: d.set()}
 	return c, d.done()
 }
 
@@ -50,6 +54,7 @@ func (s Set) append(b []byte) []byte {
 type decoder struct {
 	b      []byte
 	failed bool
+	all    spans // the memory of the decoded spans
 }
 
 func newDecoder(b []byte) *decoder {
@@ -74,20 +79,24 @@ func (d *decoder) next() uint64 {
 }
 
 func (d *decoder) set() Set {
-	s := make(Set)
-	for n := d.next(); n > 0 && !d.failed; n-- {
+	n := d.next()
+	s := make(Set, min(n, uint64(len(d.b))))
+	for ; n > 0 && !d.failed; n-- {
 		s.put(Series{d.next(), d.next()}, positions{d.spans(), d.spans()})
 	}
 	return s
 }
 
-func (d *decoder) spans() (result spans) {
-	var end uint64
+func (d *decoder) spans() spans {
+	first, end := len(d.all), uint64(0)
 	for n := d.next(); n > 0 && !d.failed; n-- {
 		from := end + d.next()
 		to := from + d.next()
-		d.require(from < to && (end < from || len(result) == 0))
-		result, end = append(result, span{from, to}), to
+		d.require(from < to && (end < from || len(d.all) == first))
+		d.all, end = append(d.all, span{from, to}), to
 	}
-	return result
+	if len(d.all) == first {
+		return nil
+	}
+	return slices.Clip(d.all[first:])
 }

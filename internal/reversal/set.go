@@ -51,12 +51,13 @@ type span struct{ from, to uint64 }
 
 // UpTo returns all adds of each series up to the given running total.
 func UpTo(totals map[Series]Totals) Set {
-	s := make(Set, len(totals))
+	s, all := make(Set, len(totals)), make(spans, 0, 2*len(totals))
 	for series, total := range totals {
 		var p positions
 		for i, end := range total {
 			if end > 0 {
-				p[i] = spans{{0, end}}
+				all = append(all, span{0, end})
+				p[i] = slices.Clip(all[len(all)-1:])
 			}
 		}
 		s.put(series, p)
@@ -110,6 +111,9 @@ func (s Set) Union(other Set) Set {
 
 // Without returns the adds of s that are not in other.
 func (s Set) Without(other Set) Set {
+	if s != nil && len(other) == 0 {
+		return s
+	}
 	result := make(Set, len(s))
 	for series, p := range s {
 		q := other[series]
@@ -128,7 +132,7 @@ func (s Set) Filter(keep func(Series) bool) Set {
 	return result
 }
 
-// Newest returns the adds of each process's newest series, which is the only one that it continues.
+// Newest returns the adds of each process's newest series. It continues no older one of the same kind.
 func (s Set) Newest() Set {
 	newest := s.newestSeqs()
 	return s.Filter(func(series Series) bool { return series.Seq == newest[series.Inc] })

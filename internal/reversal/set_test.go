@@ -72,12 +72,12 @@ func TestLimitedKeepsNewestAdds(t *testing.T) {
 	}
 }
 
-const encodedCheckpoint = "\x01\x07\x09\x01\x01\x02\x01\x00\x0c\x01\x00\x03\x01\x01\x02\x01\x05\x07\x00"
+const encodedCheckpoint = "\x01\x07\x08\x09\x01\x01\x02\x01\x00\x0c\x01\x00\x03\x01\x01\x02\x01\x05\x07\x00"
 
 // Replicas of all versions must read the same records.
 func TestEncodingIsFrozen(t *testing.T) {
 	series := Series{1, 2}
-	want := Checkpoint{Value: 7, AsOf: 9, Seen: between(series, Totals{}, Totals{12, 3}), Adds: between(series, Totals{5}, Totals{12})}
+	want := Checkpoint{Value: 7, AsOf: Age{8, 9}, Seen: between(series, Totals{}, Totals{12, 3}), Adds: between(series, Totals{5}, Totals{12})}
 	if got := want.Append(nil); string(got) != encodedCheckpoint {
 		t.Errorf("got %q", got)
 	}

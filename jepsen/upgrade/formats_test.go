@@ -88,7 +88,7 @@ var formats = []format{
 		"node/internal/system.seenPrefix*", "node/internal/system.deliberatePrefix*", "node/internal/system.reservedPrefix*", "node/internal/system.restoredPrefix*",
 		"node/internal/system.stubsPrefix*", "node/internal/system.mergedPrefix*", "node/internal/system.releasedPrefix*", "node/internal/system.retainedSetting*",
 		"internal/model/reservation.blocksFormat*", "internal/model/reservation.blockBytes*"}},
-	{name: "counter-repair", number: "internal/reversal.format", binary: []string{"internal/reversal.Checkpoint", "crdt.repairInc*", "crdt.repairSeq*"}},
+	{name: "counter-repair", number: "internal/reversal.format", binary: []string{"internal/reversal.Checkpoint", "crdt.recordInc*", "crdt.plainInc*", "crdt.repairSeq*"}},
 	{name: "once-per", binary: []string{"internal/cli/cronlock.KeySuffix*", "internal/cli/cronlock.recordLayout*", "internal/cli/cronlock.Tolerance*"}},
 	{name: "security-records", files: `security/records`, binary: []string{"trust.Statement"}},
 	{name: "audit-log", files: `audit\.log`, json: []string{"internal/base/audit.Event"}},

@@ -56,6 +56,7 @@ const (
 	RenewedMarks     = 7 // repairs know program.RenewedMark
 	SplitFloors      = 7 // servers raise a floor above that of another placement table
 	NetSurveys       = 7 // a host of the container network answers surveys, and supports internal networks
+	CounterRepairs   = 7 // replicas read the checkpoints and the reverted adds of a counter
 	RetainedSettings = 7 // a removal leaves the settings of a restorable keyspace in the registry
 )
 

@@ -14,8 +14,9 @@ type counterEdit struct {
 	incremented bool // the repair needs a base; see crdt.Draft.Increment
 }
 
-// repairCounter plans how to take the counter from have to want. It reports false if a total would overflow.
-func (e *counterEdit) repairCounter(have, want Value, removed reversal.History) bool {
+// repairCounter plans how to take the counter in the cells kept to want. It reports false if a total would overflow.
+func (e *counterEdit) repairCounter(kept []*crdt.Cell, want Value, removed reversal.Removed, nowMs int64) bool {
+	have := valueOf(kept, nowMs, false)
 	if have.overflows {
 		return false
 	}
@@ -28,10 +29,18 @@ func (e *counterEdit) repairCounter(have, want Value, removed reversal.History) 
 	} else {
 		goal.Unwanted = have.counter.Adds().Without(goal.Adds)
 	}
-	goal.Value, goal.History = want.Number, removed
+	goal.Value, goal.Removed = want.Number, removed
 	repair, ok := have.counter.Repair(goal)
-	e.repair, e.incremented = &repair, want.incremented
+	// A record must last as long as the adds that it covers, and only increments end with their base.
+	e.repair, e.incremented = &repair, want.incremented && len(withoutIncrements(kept).Totals) == 0
 	return ok
+}
+
+// OmitRecords makes the repair of a counter write only what version 0.5 understands; see [reversal.Repair].
+func (e *counterEdit) OmitRecords() {
+	if e.repair != nil {
+		e.repair.Plain = true
+	}
 }
 
 // repairOps returns the parts of the repair that fit in one op each. The first one gives the counter its value.
@@ -47,16 +56,20 @@ func (e *counterEdit) repairOps() []reversal.Repair {
 	case r.Checkpoint == nil || len(r.Checkpoint.Seen) <= maxSeries:
 		return []reversal.Repair{*r}
 	}
-	return []reversal.Repair{{Value: r.Value, Checkpoint: r.Checkpoint}, {Value: r.Value, Baseline: r.Baseline}, {Value: r.Value, Reverted: r.Reverted}}
+	checkpoint, baseline, reverted := *r, *r, *r
+	checkpoint.Baseline, checkpoint.Reverted = nil, nil
+	baseline.Checkpoint, baseline.Reverted = nil, nil
+	reverted.Checkpoint, reverted.Baseline = nil, nil
+	return []reversal.Repair{checkpoint, baseline, reverted}
 }
 
 // withRemoved returns h with the adds that ch has removed.
-func withRemoved(h reversal.History, ch change) reversal.History {
+func withRemoved(h reversal.Removed, ch change) reversal.Removed {
 	isAdd := len(ch.added) == 1 && len(ch.removed) == 1 && ch.added[0].Path == ch.removed[0].Path
 	if ch.former || isAdd || !slices.ContainsFunc(ch.removed, isCounter) {
 		return h
 	}
-	plain := partsOf(slices.DeleteFunc(slices.Clone(ch.removed), isIncrement)...)
+	plain := withoutIncrements(ch.removed)
 	h.Cleared = h.Cleared.Union(partsOf(ch.removed...).Seen()).Newest()
 	h.Deleted = h.Deleted.Union(plain.Totals).Union(plain.Baseline).Newest()
 	return h
@@ -65,6 +78,10 @@ func withRemoved(h reversal.History, ch change) reversal.History {
 // partsOf decodes the cells of a counter, whether or not they are visible.
 func partsOf(cells ...*crdt.Cell) reversal.Counter {
 	return crdt.ResolveCells(nil).CounterParts(slices.Values(cells), func(*crdt.Cell) bool { return true })
+}
+
+func withoutIncrements(cells []*crdt.Cell) reversal.Counter {
+	return partsOf(slices.DeleteFunc(slices.Clone(cells), isIncrement)...)
 }
 
 // newestWrite returns the highest timestamp among cells.

@@ -144,3 +144,61 @@ func TestUndoOfDeleteWithManyWriters(t *testing.T) {
 		t.Errorf("got %d, want %d", r.number(), want)
 	}
 }
+
+func TestEarlierStateWinsAfterCheckpoint(t *testing.T) {
+	for name, c := range map[string]struct {
+		repair func(a *replica)
+		want   int64
+	}{
+		"rollback": {func(a *replica) { a.rollBack(2) }, 101},
+		"file":     {func(a *replica) { a.restore(7) }, 7},
+	} {
+		a, b := newReplica(t, 1), newReplica(t, 2)
+		a.restore(100)
+		a.do(Unselected, count(1), count(4), reset)
+		b.receive(Unselected, a)
+		b.steps, b.nowMs = slices.Clone(a.steps), a.nowMs+100
+		c.repair(a)
+		b.rollBack(3)
+		if a.receive(Unselected, b); a.number() != c.want {
+			t.Errorf("%s: got %s, want %d", name, a, c.want)
+		}
+	}
+}
+
+func TestRevertedAddOutlastsBaseOfIncrements(t *testing.T) {
+	a, b := newReplica(t, 1), newReplica(t, 2)
+	a.do(Unselected, increment(1))
+	b.receive(Unselected, a)
+	a.do(Selected, reset)
+	b.do(Selected, count(16))
+	a.undo()
+	b.undo()
+	if a.receive(Unselected, b); a.number() != 1 {
+		t.Errorf("got %s", a)
+	}
+}
+
+// While version 0.5 is in the cluster, repairs write no record, so all versions read the same.
+func TestPlainRepairsOnBothSides(t *testing.T) {
+	for name, c := range map[string]struct{ shared, own []write }{
+		"the same add":   {shared: []write{count(5000)}},
+		"the same reset": {shared: []write{reset}},
+		"different adds": {own: []write{count(5000)}},
+	} {
+		a, b := newReplica(t, 1), newReplica(t, 2)
+		a.do(Unselected, count(100))
+		a.do(Selected, c.shared...)
+		b.receive(Unselected, a)
+		b.steps, b.nowMs = slices.Clone(a.steps), a.nowMs
+		for _, r := range []*replica{a, b} {
+			r.plain = true
+			r.do(Selected, c.own...)
+			r.undo()
+		}
+		a.receive(Unselected, b)
+		if v := valueOf(a.Cells().ByKey(key), a.nowMs, false); v.Number != 100 || v.counter.Plain.Net() != 100 || slices.ContainsFunc(a.Cells().ByKey(key), isRepair) {
+			t.Errorf("%s: got %+v", name, v)
+		}
+	}
+}

@@ -79,7 +79,9 @@ func TestCounterFollowsModelThroughRepairs(t *testing.T) {
 	commands := []string{"add", "increment", "reset", "delete", "rollback", "rollback", "restore"}
 	rapid.Check(t, func(t *rapid.T) {
 		m := counterModel{newReplica(t, 1), []int64{0}, []int{0}}
+		upgradedAt := rapid.IntRange(0, 20).Draw(t, "upgraded at")
 		for i := range 20 {
+			m.plain = i < upgradedAt
 			if command := rapid.SampledFrom(commands).Draw(t, "command"); command == "rollback" {
 				m.run(command, rapid.Int64Range(0, int64(i)).Draw(t, "to"))
 			} else {

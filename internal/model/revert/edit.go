@@ -48,7 +48,7 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	}
 	e.deadline = want.Deadline
 	e.setExpiry = want.Kind != 0 && (want.Deadline != 0 || slices.ContainsFunc(kept, setsDeadline))
-	if want.Kind == crdt.KindCounter && !e.repairCounter(valueOf(kept, nowMs, false), want, u.adds) {
+	if want.Kind == crdt.KindCounter && !e.repairCounter(kept, want, u.removedAdds, nowMs) {
 		return Edit{}, undo.Overflow
 	}
 	if len(e.Remove)+len(e.Add) == 0 && e.OnlyRewrites() {

@@ -135,9 +135,9 @@ func roleOf(ch change, before []*crdt.Cell) role {
 // noteDeleted takes the totals that a mistake has deleted. If a writer that missed the delete has
 // continued its total, only the excess over the deleted total is an add.
 func (m *merger) noteDeleted(ch change) {
-	m.goal.History = withRemoved(m.goal.History, ch)
+	m.goal.Removed = withRemoved(m.goal.Removed, ch)
 	if l := &m.ledger; len(l.appeared) > 0 {
-		returned := l.appeared.Intersect(withRemoved(reversal.History{}, ch).Deleted)
+		returned := l.appeared.Intersect(withRemoved(reversal.Removed{}, ch).Deleted)
 		sum := returned.Sum()
 		l.adds, l.appeared = reversal.Totals{l.adds[0] - sum[0], l.adds[1] - sum[1]}, l.appeared.Without(returned)
 		m.revertAdds(returned, nil)
@@ -174,7 +174,7 @@ func (m *merger) endSpan(s *state) {
 	if ok && m.role == roleMistake {
 		adds := l.adds.Plus(reversal.TotalsOf(-l.dropped))
 		m.result = &mergeResult{before: before, goal: m.goal, adds: adds, added: l.added, unexplained: len(l.open) > 0, expireMs: m.expireMs}
-		m.result.goal.AsOf = cmp.Or(before.asOf, uint64(crdt.HLCAt(m.oldestMs)))
+		m.result.goal.AsOf = cmp.Or(before.asOf, before.counter.AsOf(uint64(crdt.HLCAt(m.oldestMs))))
 	}
 }
 
@@ -190,7 +190,7 @@ func numberOf(s *state, atMs int64) (v Value, ok bool) {
 	}
 	text := string(v.Parts[0].Value)
 	n, err := strconv.ParseInt(text, 10, 64)
-	v.Number, v.counter.Initial, v.asOf = n, n, newestWrite(v.Parts)
+	v.Number, v.counter.Initial, v.asOf = n, n, v.counter.AsOf(newestWrite(v.Parts))
 	return v, err == nil && strconv.FormatInt(n, 10) == text && !v.ephemeral
 }
 
@@ -275,7 +275,7 @@ func (m *merger) plan(have Value, nowMs int64) Plan {
 	case r.unexplained:
 		p.Skipped = undo.Changed
 	default:
-		u := unit{live: m.live, target: m.newest, adds: r.goal.History}
+		u := unit{live: m.live, target: m.newest, removedAdds: r.goal.Removed}
 		edit, reason := u.edit(have, want, nowMs)
 		if reason == "" {
 			p.Action, p.Edit = undo.Put, edit

@@ -22,6 +22,7 @@ type replica struct {
 	steps []Step // newest first
 	ops   []*crdt.Op
 
+	plain    bool // version 0.5 is in the cluster
 	merge    bool // plan merges later adds
 	outlined bool // undo uses an Outline
 	maxEdits int  // if not 0, such an undo stops after so many edits
@@ -96,6 +97,9 @@ func (r *replica) undo() Plan {
 func (r *replica) apply(e Edit) {
 	if !e.Holds(r.Cells()) {
 		r.t.Fatal("a fresh edit does not hold")
+	}
+	if r.plain {
+		e.OmitRecords()
 	}
 	older := len(r.steps)
 	for w := range e.Drafts() {

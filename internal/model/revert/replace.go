@@ -24,7 +24,7 @@ func (o *Outline) newReplacement(elements iter.Seq[Element]) (*replacement, Plan
 	if !ok {
 		return nil, p
 	}
-	heads := unit{live: o.heads, target: u.target, adds: u.adds}
+	heads := unit{live: o.heads, target: u.target, removedAdds: u.removedAdds}
 	r := &replacement{now: o.shown, then: newSample(u.target, u.thenMs)}
 	for e := range elements {
 		before, _ := r.rewind(e)

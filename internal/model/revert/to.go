@@ -41,7 +41,7 @@ func To(have, want Value, nowMs int64) Plan {
 
 // RemovedAdds summarizes the changes of a counter for [ToCounter], given the live cells of the key and
 // its changes, newest first.
-func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.History) {
+func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Removed) {
 	u := newUnit(live, false)
 	for step := range steps {
 		ch := u.state.resolve(step)
@@ -53,14 +53,14 @@ func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Hist
 }
 
 // ToCounter is like [To] for a counter whose cells are known.
-func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.History, nowMs int64) Plan {
+func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.Removed, nowMs int64) Plan {
 	have := valueOf(live, nowMs, false)
 	p := Plan{Have: have, Exists: have.Kind != 0}
 	p.Want = Value{Kind: crdt.KindCounter, Number: want.N, Deadline: want.Deadline, incremented: have.incremented}
 	if have.equal(p.Want) && !have.overflows {
 		return p
 	}
-	u := unit{live: live, target: []*crdt.Cell{{Key: string(want.Key)}}, adds: removed}
+	u := unit{live: live, target: []*crdt.Cell{{Key: string(want.Key)}}, removedAdds: removed}
 	if p.Edit, p.Skipped = u.edit(have, p.Want, nowMs); p.Skipped == "" {
 		p.Action = undo.Put
 	}

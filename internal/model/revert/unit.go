@@ -16,21 +16,21 @@ type unit struct {
 	live    []*crdt.Cell
 	state   state // before the changes that back has seen
 
-	found   bool             // the run has at least one change
-	ended   bool             // an unselected change precedes the run
-	target  []*crdt.Cell     // the state before the run; set when the run has ended
-	thenMs  int64            // the time of the run's oldest change
-	former  bool             // that change belongs to a removed keyspace
-	adds    reversal.History // the adds to a counter that the run has removed
-	renewed int64            // the last deadline of the value from before the run
-	assumed assumedRenewals  // the part of renewed and changed that an outline has yet to check
-	changed bool             // the run has changed more than deadlines
-	blocked bool             // an unselected change follows the run
-	earlier bool             // there are selected changes before the run
-	tainted bool             // one of them has written a value that is in target
-	unknown bool             // some change may or may not be selected
-	late    bool             // some change is Late
-	paused  bool             // a Neutral change has written target, and the run may continue before it
+	found       bool             // the run has at least one change
+	ended       bool             // an unselected change precedes the run
+	target      []*crdt.Cell     // the state before the run; set when the run has ended
+	thenMs      int64            // the time of the run's oldest change
+	former      bool             // that change belongs to a removed keyspace
+	removedAdds reversal.Removed // the adds to a counter that the run has removed
+	renewed     int64            // the last deadline of the value from before the run
+	assumed     assumedRenewals  // the part of renewed and changed that an outline has yet to check
+	changed     bool             // the run has changed more than deadlines
+	blocked     bool             // an unselected change follows the run
+	earlier     bool             // there are selected changes before the run
+	tainted     bool             // one of them has written a value that is in target
+	unknown     bool             // some change may or may not be selected
+	late        bool             // some change is Late
+	paused      bool             // a Neutral change has written target, and the run may continue before it
 
 	crossing *crossing // nil until the keyspace's removal or restore is found
 
@@ -126,7 +126,7 @@ func (u *unit) extendRun(ch change) {
 	} else {
 		u.renewed, u.changed, u.assumed = 0, true, assumedRenewals{}
 	}
-	u.adds, u.former = withRemoved(u.adds, ch), ch.former
+	u.removedAdds, u.former = withRemoved(u.removedAdds, ch), ch.former
 }
 
 func hasPath(path string) func(*crdt.Cell) bool {

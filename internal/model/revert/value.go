@@ -23,7 +23,7 @@ type Value struct {
 	overflows   bool
 	// counter has the parts of a counter, and asOf the timestamp of its state. Both are zero if only its Number is known.
 	counter reversal.Counter
-	asOf    uint64
+	asOf    reversal.Age
 	merged  *reversal.Goal // replaces both in the result of a merge
 }
 

@@ -75,7 +75,7 @@ const historyDone = 1
 // removedAdds returns the result of revert.RemovedAdds for each of the sorted counters that the
 // history knows, and sets the cursor for the next counters. If reading the history takes half of the
 // call's time, it gives up for this and all later pages, and reports a gap.
-func (u *undoer) removedAdds(ctx context.Context, rest []undo.Counter) (map[string]reversal.History, error) {
+func (u *undoer) removedAdds(ctx context.Context, rest []undo.Counter) (map[string]reversal.Removed, error) {
 	if u.start.Skip == historyDone {
 		u.continueAt(u.start)
 		return nil, nil
@@ -86,7 +86,7 @@ func (u *undoer) removedAdds(ctx context.Context, rest []undo.Counter) (map[stri
 		scan, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 		defer cancel()
 	}
-	removed := make(map[string]reversal.History)
+	removed := make(map[string]reversal.Removed)
 	next, coverage, err := u.log.Keys(scan, u.query, u.start.Key, true, u.source, func(t *undolog.Timeline) (bool, error) {
 		for len(rest) > 0 && string(rest[0].Key) < t.Key {
 			rest = rest[1:]

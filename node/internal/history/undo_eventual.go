@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/repair"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
@@ -23,6 +24,7 @@ type eventualStore struct {
 	replicas *replicas.Set
 	replica  *replicas.Replica
 	override bool // as in client.UpdateOptions
+	level    int  // the protocol level of the cluster
 }
 
 // Apply implements repair.Store.
@@ -33,6 +35,9 @@ func (s eventualStore) Apply(ctx context.Context, batch []*repair.Write) (applie
 	edits := make([]*revert.Edit, len(batch))
 	for i, w := range batch {
 		edits[i] = &w.Edit
+		if s.level < protocol.CounterRepairs {
+			w.Edit.OmitRecords()
+		}
 	}
 	return s.replica.Keyspace.Undo().Revert(ctx, edits, s.override)
 }

@@ -55,7 +55,7 @@ func (u *undoer) apply(ctx context.Context, batch []*repair.Write, replan func(*
 			return err
 		}
 	}
-	var store repair.Store = eventualStore{cfg.Replicas, u.replica, u.request.Write.Override}
+	var store repair.Store = eventualStore{cfg.Replicas, u.replica, u.request.Write.Override, cfg.Level()}
 	if u.space != nil {
 		store = repair.Strong(u.space.Call)
 	}
