@@ -325,7 +325,7 @@ func (u *undoer) list(executed bool) {
 			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
 		}
 	}
-	u.result.Unreachable = u.unreachable()
+	u.result.Unreachable = append(u.result.Unreachable, u.unreachable()...) // awaitReplicas may have found more
 }
 
 // unreachable returns the nodes that may replicate an eventual keyspace, and are suspect or have failed.
