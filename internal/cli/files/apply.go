@@ -63,7 +63,11 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if err := s.dir.Build(p.ID, index, previous.Chunks, previous); err != nil {
 		return err
 	}
-	s.dir.SetOmissions(s.omissions(p))
+	omissions := s.omissions(p)
+	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
+		return incompleteError{err}
+	}
+	s.dir.SetOmissions(omissions)
 	return s.check(ctx, p)
 }
 

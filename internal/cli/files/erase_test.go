@@ -212,6 +212,36 @@ func TestEraseCanBeRepeatedWithoutHistory(t *testing.T) {
 	})
 }
 
+// A push by version 0.5, or from the other side of a partition, does not list the earlier exclusions.
+func TestHostKeepsFileOfMissedExclusion(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}
+		f.addHosts(f.agents...)
+		h, store := f.hosts[0], f.store(f.agents[0])
+		defer func() { h.kill() }()
+		nodetest.Settle(10 * time.Second)
+		all := tree{"a": "1", ".env": "secret"}
+		f.push(h.Machine, all)
+		h.kill()
+		for _, step := range []struct {
+			files    tree
+			excludes []string
+		}{{all, []string{".env"}}, {tree{"a": "2"}, nil}} {
+			content, err := ReadDir(writeTree(t, step.files), step.excludes...)
+			must(t, err)
+			draft, err := store.Prepare(t.Context(), content, DraftOptions{})
+			must(t, err)
+			if step.excludes == nil {
+				draft.record.Kept = nil
+			}
+			_, err = store.Publish(t.Context(), draft, PublishOptions{Progress: func(string) {}})
+			must(t, err)
+		}
+		h.start()
+		f.await(tree{"a": "2", ".env": "secret"}, h)
+	})
+}
+
 func TestExcludedFileStaysUntilItIsErased(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}

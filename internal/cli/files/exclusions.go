@@ -86,3 +86,28 @@ func (d *Draft) noteReclaimed() {
 		d.Notes = append(d.Notes, "warning: these files were excluded, and now replace any version that a host with --copy has; it saves that in its state directory: "+plan.ListNames(names))
 	}
 }
+
+// keptUpTo returns p.Kept, and the files that the pushes between the live one and p have handed over to the
+// hosts. p lacks those if its pusher runs version 0.5, or has not seen these pushes. index is that of p.
+func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) (kept []string, _ error) {
+	live := s.dir.State().Live
+	dropContained := func(index plan.Index) {
+		fitting, rest := plan.KeptPaths(kept, index)
+		kept = append(fitting, rest...)
+	}
+	for _, missed := range slices.Backward(s.history) {
+		if missed.State != plan.Complete || missed.Compare(live) <= 0 || missed.Compare(p) >= 0 {
+			continue
+		}
+		if len(kept) > 0 {
+			contents, err := s.conn.fetchIndex(ctx, make(plan.Chunks), missed)
+			if err != nil && !errors.Is(err, errMissingChunk) { // if it has been pruned, keeping a file is the safe choice
+				return nil, err
+			}
+			dropContained(contents)
+		}
+		kept = append(kept, missed.Kept...)
+	}
+	dropContained(index)
+	return append(kept, p.Kept...), nil
+}
