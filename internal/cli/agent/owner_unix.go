@@ -16,20 +16,9 @@ func switchToDirOwner(dir string) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	owner, ok := ownerOf(dir)
-	if !ok || owner.Uid == 0 {
-		return nil
-	}
-	entries, err := os.ReadDir(dir)
-	if err != nil {
+	owner, err := soleOwner(dir)
+	if owner == nil {
 		return err
-	}
-	for _, e := range entries {
-		if of, ok := ownerOf(filepath.Join(dir, e.Name())); !ok || of.Uid != owner.Uid {
-			// A file has another owner, for example because root ran a node here. The
-			// directory's owner could not use that file, so stay root.
-			return nil
-		}
 	}
 	for _, err := range []error{syscall.Setgroups([]int{int(owner.Gid)}), syscall.Setgid(int(owner.Gid)), syscall.Setuid(int(owner.Uid))} {
 		if err != nil {
@@ -37,6 +26,27 @@ func switchToDirOwner(dir string) error {
 		}
 	}
 	return nil
+}
+
+// soleOwner returns the owner of dir and all its entries. It returns nil if that is root, or
+// if there is no such user.
+func soleOwner(dir string) (*syscall.Stat_t, error) {
+	owner, ok := ownerOf(dir)
+	if !ok || owner.Uid == 0 {
+		return nil, nil
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		if of, ok := ownerOf(filepath.Join(dir, e.Name())); !ok || of.Uid != owner.Uid {
+			// A file has another owner, for example because root ran a node here. The
+			// directory's owner could not use that file.
+			return nil, nil
+		}
+	}
+	return owner, nil
 }
 
 // fileOwner returns the user and group that own a file. ok is false if the file does not exist.

@@ -27,6 +27,17 @@ func (s *Settings) readServiceFiles(o consul.FileOptions) (*consul.Definitions, 
 	return d, serviceFileError(err)
 }
 
+// InputFiles returns the files and directories outside its data directory that the agent reads.
+// config is the path of the configuration file. Paths that are not set are empty.
+func (s *Settings) InputFiles(config string) []string {
+	paths := []string{config, s.Authority}
+	for _, path := range s.ServiceFiles {
+		files, _ := consul.DefinitionFiles(path) // Check reports the error
+		paths = append(append(paths, path), files...)
+	}
+	return paths
+}
+
 // CheckServiceFiles returns an error that any reload would find in the service files. Only the
 // agent knows which malformed files it may skip.
 func (s *Settings) CheckServiceFiles() error {

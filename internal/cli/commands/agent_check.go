@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/advice"
 	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -25,13 +27,19 @@ func (a *app) checkAgent(cmd *cobra.Command, config string, s *agent.Settings) e
 	for _, warning := range warnings {
 		fmt.Fprintln(a.stderr, "warning:", advice.Redact(warning))
 	}
+	var unit packaged.Unit
 	if path, err := filepath.Abs(config); err == nil && config != "" && path == a.service.Config {
-		if unit, err := a.service.Unit(cmd.Context()); err != nil {
+		if unit, err = a.service.Unit(cmd.Context()); err != nil {
 			fmt.Fprintln(a.stderr, "warning: cannot check the settings against the sandbox of meshkv.service:", err)
 		} else if unit != nil {
 			invalid = append(invalid, agent.CheckUnit(*s, unit)...)
 		}
 	}
+	dataDir := cmp.Or(s.DataDir, a.dataDir)
+	if s.Durability == "memory" {
+		dataDir = ""
+	}
+	invalid = append(invalid, agent.CheckReadable(s.InputFiles(config), dataDir, unit)...)
 	return a.printCheckErrors(append(errs, invalid...))
 }
 

@@ -55,7 +55,7 @@ type FileOptions struct {
 func ReadDefinitions(paths []string, o FileOptions) (*Definitions, error) {
 	d := &Definitions{Skipped: map[string]bool{}, Defining: map[string]bool{}, Misspelled: map[FileKey]bool{}, opts: o}
 	for _, path := range paths {
-		files, err := definitionFiles(path)
+		files, err := DefinitionFiles(path)
 		if err != nil {
 			return nil, err
 		}
@@ -73,9 +73,9 @@ func ReadDefinitions(paths []string, o FileOptions) (*Definitions, error) {
 	return d, nil
 }
 
-// definitionFiles returns path if it is a file, or else the files in it that Consul
+// DefinitionFiles returns path if it is a file, or else the files in it that Consul
 // would read.
-func definitionFiles(path string) ([]string, error) {
+func DefinitionFiles(path string) ([]string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return []string{path}, err
 	}
