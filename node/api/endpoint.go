@@ -17,6 +17,8 @@ type Visit struct {
 	Local, Remote net.Addr
 	TLS           *tls.ConnectionState // nil for a plaintext connection
 	Token         string               // the access token that the client presented, if any
+	// NeverLocal denies the client the permissions of "local", even if Remote is a loopback address.
+	NeverLocal bool
 }
 
 // principalFor identifies the principal that presents the credentials in v.
@@ -35,7 +37,7 @@ func (s *service) principalFor(v Visit) *principal {
 		who.via, who.addr = viaSocket, "" // a Unix socket peer has no address
 	case v.TLS != nil && len(v.TLS.PeerCertificates) > 0:
 		who.via, who.credential = viaCertificate, trust.KeyOf(v.TLS.PeerCertificates[0])
-	case isLoopback(who.addr):
+	case isLoopback(who.addr) && !v.NeverLocal:
 		who.via = viaLocal
 	}
 	return who
@@ -104,9 +106,18 @@ func (s *Server) WrapListener(ln net.Listener, protocols ...string) net.Listener
 // listener's protocol, to a client that exceeds a connection limit. It is sent in plaintext,
 // so a client that uses TLS sees only a failed handshake.
 func (s *Server) WrapListenerWithRefusal(ln net.Listener, refusal []byte, protocols ...string) net.Listener {
+	return s.wrapListener(ln, refusal, s.opts.Permissive, protocols)
+}
+
+// WrapPlainListener is like WrapListenerWithRefusal, but accepts plaintext from any address.
+func (s *Server) WrapPlainListener(ln net.Listener, refusal []byte, protocols ...string) net.Listener {
+	return s.wrapListener(ln, refusal, true, protocols)
+}
+
+func (s *Server) wrapListener(ln net.Listener, refusal []byte, plain bool, protocols []string) net.Listener {
 	ln = s.bound(ln, false, refusal)
 	if s.opts.Security != nil {
-		ln = newSecureListener(ln, s.opts.Security, s.opts.Permissive, protocols...)
+		ln = newSecureListener(ln, s.opts.Security, plain, protocols...)
 	}
 	return ln
 }

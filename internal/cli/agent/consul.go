@@ -3,6 +3,8 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
+	"net"
 	"regexp"
 	"strings"
 
@@ -22,7 +24,8 @@ var datacenterPattern = regexp.MustCompile(`^[a-z0-9_-]{1,63}$`)
 
 // addConsulFlags binds the settings of the Consul endpoint and of service files to flags in f.
 func (s *Settings) addConsulFlags(f *pflag.FlagSet) {
-	f.StringVar(&s.Consul.Addr, "consul", "", "HOST:PORT to listen on for clients of Consul's HTTP API (default: disabled)")
+	f.StringVar(&s.Consul.Addr, "consul", "", "comma-separated HOST:PORT to listen on for clients of Consul's HTTP API (default: disabled)")
+	f.StringVar(&s.ConsulPlain, "consul-plain", "", "comma-separated HOST:PORT, in addition to --consul, on which a secured node accepts plain HTTP, such as on a Docker bridge; clients need an access token, which they send unencrypted")
 	f.StringVar(&s.Consul.Keyspace, "consul-keyspace", "", "strong keyspace for the keys and sessions of Consul clients, created on first use (default: consul)")
 	f.StringVar(&s.Datacenter, "datacenter", defaultDatacenter, "name of the datacenter in Consul's API and in DNS names")
 	f.StringSliceVar(&s.NodeMeta, "node-meta", nil, "comma-separated KEY=VALUE pairs that describe the node in the service catalog")
@@ -59,25 +62,81 @@ func (s *Settings) checkConsulNodeTimeout() error {
 	return nil
 }
 
+// splitAddrs returns the items of a comma-separated list of addresses.
+func splitAddrs(list string) (addrs []string) {
+	if list == "" {
+		return nil
+	}
+	for addr := range strings.SplitSeq(list, ",") {
+		addrs = append(addrs, strings.TrimSpace(addr))
+	}
+	return addrs
+}
+
+// A consulListener holds all listeners of the Consul endpoint. Its address is the first of --consul.
+type consulListener struct {
+	net.Listener
+	all []consul.Listener
+}
+
+func (l *consulListener) Close() (err error) {
+	for _, ln := range l.all {
+		err = errors.Join(err, ln.Close())
+	}
+	return err
+}
+
 // listenConsul binds the Consul endpoint. It returns nil if the endpoint is disabled.
-func listenConsul(sys System, s *Settings) (*endpoint, error) {
+func listenConsul(sys System, s *Settings) (e *endpoint, err error) {
 	if s.Consul.Addr == "" {
+		if s.ConsulPlain != "" {
+			return nil, usererr.Usagef("--consul-plain requires --consul; add --consul 127.0.0.1:8500")
+		}
 		return nil, nil
 	}
 	s.Consul.Keyspace = cmp.Or(s.Consul.Keyspace, consul.DefaultKeyspace)
 	if err := checkEndpointKeyspace("consul", s.Consul.Keyspace, ""); err != nil {
 		return nil, err
 	}
-	return openEndpoint(sys, "consul", s.Consul.Addr, s)
+	l := new(consulListener)
+	for _, flag := range []struct {
+		name, addrs string
+		plain       bool
+	}{{"consul", s.Consul.Addr, false}, {"consul-plain", s.ConsulPlain, true}} {
+		for _, addr := range splitAddrs(flag.addrs) {
+			opened, err := openEndpoint(sys, flag.name, addr, s)
+			if err != nil {
+				l.Close()
+				return nil, err
+			}
+			e, l.all = cmp.Or(e, opened), append(l.all, consul.Listener{Listener: opened.listener, Plain: flag.plain})
+		}
+	}
+	l.Listener, e.listener = e.listener, l
+	return e, nil
 }
+
+// A consulServer adapts a consul.Server with several listeners to an endpointServer.
+type consulServer struct{ *consul.Server }
+
+func (s consulServer) Serve(ln net.Listener) error { return s.ServeAll(ln.(*consulListener).all) }
 
 // serveConsul starts serving Consul clients if the endpoint is enabled.
 func (a *Agent) serveConsul() error {
 	if a.consul == nil {
 		return nil
 	}
+	var addrs []string // for the service consul, whose clients are on other machines
+	for i, ln := range a.consul.listener.(*consulListener).all {
+		if !ln.Plain {
+			addrs = append(addrs, ln.Addr().String())
+		}
+		if i > 0 { // endpoint.serve logs the first
+			a.log.Info("serving consul clients", "addr", ln.Addr().String(), "plain", ln.Plain)
+		}
+	}
 	a.tasks = append(a.tasks, func(ctx context.Context) {
-		if err := consul.OfferOwnService(ctx, a.node, a.consul.addr()); err != nil && ctx.Err() == nil {
+		if err := consul.OfferOwnService(ctx, a.node, addrs...); err != nil && ctx.Err() == nil {
 			a.log.Warn("failed to register this agent in the service consul; it tries again at its next start", "err", err)
 		}
 	})
@@ -87,7 +146,7 @@ func (a *Agent) serveConsul() error {
 		Domain: strings.Trim(cmp.Or(a.settings.DNS.Domain, dns.DefaultDomain), "."),
 	})
 	if err == nil {
-		a.consul.serve(&a.wg, server, a.log)
+		a.consul.serve(&a.wg, consulServer{server}, a.log)
 	}
 	return err
 }

@@ -42,7 +42,10 @@ func (a *Agent) refuseWhileEnrolling(startupWait time.Duration) (started func())
 	}
 	reason := "the agent is starting: it is " + status
 	if a.consul != nil { // Consul's Go client retries only the status 500
-		refuse(&a.consul.listener, fmt.Sprintf("HTTP/1.1 500 Internal Server Error\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(reason), reason))
+		listeners := a.consul.listener.(*consulListener).all
+		for i := range listeners {
+			refuse(&listeners[i].Listener, fmt.Sprintf("HTTP/1.1 500 Internal Server Error\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(reason), reason))
+		}
 	}
 	if a.redis != nil {
 		refuse(&a.redis.listener, "-LOADING "+reason+"\r\n")

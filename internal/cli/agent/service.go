@@ -57,11 +57,13 @@ func CheckUnit(s Settings, u packaged.Unit) (errs []error) {
 		errs = append(errs, usererr.Usagef("data-dir %s is read-only for meshkv.service; %s", dir, packaged.DataDirAdvice(dir)))
 	}
 	for _, l := range []struct{ setting, addr string }{
-		{"bind", s.Bind}, {"http", s.HTTP}, {"etcd", s.Etcd.Addr}, {"redis", s.Redis.Addr}, {"consul", s.Consul.Addr}, {"dns", s.DNS.Addr},
+		{"bind", s.Bind}, {"http", s.HTTP}, {"etcd", s.Etcd.Addr}, {"redis", s.Redis.Addr}, {"consul", s.Consul.Addr}, {"consul-plain", s.ConsulPlain}, {"dns", s.DNS.Addr},
 	} {
-		_, text, _ := net.SplitHostPort(l.addr) // Check reports a malformed address
-		if port, err := strconv.Atoi(text); err == nil && !u.CanBind(port) {
-			errs = append(errs, usererr.Usagef("%s %s: meshkv.service may not bind port %d; choose a port above 1023, or %s", l.setting, l.addr, port, packaged.PortAdvice))
+		for _, addr := range splitAddrs(l.addr) {
+			_, text, _ := net.SplitHostPort(addr) // Check reports a malformed address
+			if port, err := strconv.Atoi(text); err == nil && !u.CanBind(port) {
+				errs = append(errs, usererr.Usagef("%s %s: meshkv.service may not bind port %d; choose a port above 1023, or %s", l.setting, addr, port, packaged.PortAdvice))
+			}
 		}
 	}
 	return errs

@@ -72,6 +72,7 @@ type Settings struct {
 	RedisStrong         RedisDatabases
 	RedisLenientScripts bool
 	Consul              EndpointSettings
+	ConsulPlain         string // comma-separated addresses, as is Consul.Addr
 	Datacenter          string
 	NodeMeta            []string // KEY=VALUE pairs
 	ServiceFiles        []string

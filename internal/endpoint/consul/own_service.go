@@ -26,20 +26,25 @@ type Registrar interface {
 	OfferService(ctx context.Context, s client.Service, isOffered func(*client.Service) bool) error
 }
 
-// OfferOwnService lists the API that listens on addr as an instance of the service consul,
-// except while users have a service with that name or ID. It blocks until ctx is done, unless
-// other nodes cannot reach the address, in which case it does nothing.
-func OfferOwnService(ctx context.Context, n Registrar, addr string) error {
-	api, err := netip.ParseAddrPort(addr)
-	if err != nil {
-		return fmt.Errorf("parse the address of the API: %w", err)
-	}
+// OfferOwnService lists the API that listens on addrs as an instance of the service consul,
+// except while users have a service with that name or ID. The instance has the node's own IP
+// address if the API listens there, and otherwise the first of addrs. OfferOwnService blocks until
+// ctx is done, unless other nodes cannot reach that address, in which case it does nothing.
+func OfferOwnService(ctx context.Context, n Registrar, addrs ...string) error {
 	local, err := n.Services().Local(ctx)
 	if err != nil {
 		return err
 	}
-	s := client.Service{Name: ownService, Port: int(api.Port()), Meta: map[string]string{ownServiceMark: "true"}}
 	nodeIP, _ := netip.ParseAddr(local.Nodes[0].Address) // a host name does not count as loopback
+	own := slices.IndexFunc(addrs, func(addr string) bool {
+		at, err := netip.ParseAddrPort(addr)
+		return err == nil && (at.Addr().IsUnspecified() || at.Addr().Unmap() == nodeIP)
+	})
+	api, err := netip.ParseAddrPort(addrs[max(own, 0)])
+	if err != nil {
+		return fmt.Errorf("parse the address of the API: %w", err)
+	}
+	s := client.Service{Name: ownService, Port: int(api.Port()), Meta: map[string]string{ownServiceMark: "true"}}
 	switch ip := api.Addr().Unmap(); {
 	case ip.IsLoopback() && !nodeIP.IsLoopback():
 		return nil

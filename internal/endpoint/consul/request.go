@@ -101,7 +101,8 @@ func (r *request) authenticate() (err error) {
 		token = bearer
 	}
 	conn := r.ctx.Value(connKey{}).(net.Conn)
-	r.api = all.For(api.Visit{Local: conn.LocalAddr(), Remote: conn.RemoteAddr(), TLS: r.http.TLS, Token: strings.TrimSpace(token)})
+	plain, _ := r.ctx.Value(plainKey{}).(bool)
+	r.api = all.For(api.Visit{Local: conn.LocalAddr(), Remote: conn.RemoteAddr(), TLS: r.http.TLS, Token: strings.TrimSpace(token), NeverLocal: plain})
 	err = r.api.RequireAnyPermission()
 	if errors.Is(err, client.ErrJoining) {
 		return &statusError{http.StatusServiceUnavailable, err.Error()}

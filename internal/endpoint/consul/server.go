@@ -79,6 +79,17 @@ type Server struct {
 // connKey is the context key of a request's net.Conn.
 type connKey struct{}
 
+// plainKey is a context key that is true for the requests from a Listener with Plain set.
+type plainKey struct{}
+
+// A Listener is one of the addresses of a Server.
+type Listener struct {
+	net.Listener
+	// Plain makes a secured node accept plain HTTP from any address. No client of such a listener
+	// has the permissions of "local", because a proxy may connect from loopback on its behalf.
+	Plain bool
+}
+
 // New returns a server. It does not listen until Serve is called.
 func New(n Node, o Options) (*Server, error) {
 	s := &Server{node: n, opts: o, routes: newRouteTable(), dnsNames: ownDNSNames(n.Name(), o), metrics: newMetrics(), indexes: newLocalIndexes()}
@@ -94,22 +105,39 @@ func New(n Node, o Options) (*Server, error) {
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
-		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		BaseContext: func(ln net.Listener) context.Context {
+			return context.WithValue(context.Background(), plainKey{}, ln.(*Listener).Plain)
+		},
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 	}
 	return s, nil
 }
 
 // Serve accepts connections on ln until Stop, and closes ln. It returns nil after Stop.
-func (s *Server) Serve(ln net.Listener) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
+func (s *Server) Serve(ln net.Listener) error { return s.ServeAll([]Listener{{Listener: ln}}) }
+
+// ServeAll is like Serve, for several listeners. Call only one of the two, once.
+func (s *Server) ServeAll(listeners []Listener) error {
+	var background, serving sync.WaitGroup
+	defer background.Wait()
 	defer s.cancel()
-	wg.Go(func() { s.keeper.run(s.lifetime) })
-	wg.Go(func() { s.watchMounts(s.lifetime) })
-	if err := s.http.Serve(s.node.API().WrapListenerWithRefusal(ln, []byte(tooManyConnections), "http/1.1")); !errors.Is(err, http.ErrServerClosed) {
-		return err
+	background.Go(func() { s.keeper.run(s.lifetime) })
+	background.Go(func() { s.watchMounts(s.lifetime) })
+	errs := make([]error, len(listeners))
+	for i, ln := range listeners {
+		wrap := s.node.API().WrapListenerWithRefusal
+		if ln.Plain {
+			wrap = s.node.API().WrapPlainListener
+		}
+		ln.Listener = wrap(ln.Listener, []byte(tooManyConnections), "http/1.1")
+		serving.Go(func() {
+			if err := s.http.Serve(&ln); !errors.Is(err, http.ErrServerClosed) {
+				errs[i] = err
+			}
+		})
 	}
-	return nil
+	serving.Wait()
+	return errors.Join(errs...)
 }
 
 // Stop ends blocking queries immediately, and lets other requests finish until ctx is done.

@@ -1,0 +1,91 @@
+package agent
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// runAgent runs an agent until stop is called.
+func runAgent(t *testing.T, o Options) (a *Agent, stop func()) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	a, err := Start(ctx, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error)
+	go func() { done <- a.Run(ctx) }()
+	return a, func() { cancel(); <-done }
+}
+
+func TestConsulAddresses(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		s1 := c.Form(nodetest.Shape{Servers: 1, Secured: true})[0]
+		token := s1.AdminToken()
+		grant := &client.Call{Op: client.OpChangeAccess, Key: "local", Access: &client.AccessChange{Read: []string{"_services"}}}
+		if _, err := s1.Node.API().Call(t.Context(), grant); err != nil {
+			t.Fatal(err)
+		}
+		o, m := virtualOptions(c)
+		s := &o.Settings
+		s.Join = []string{s1.JoinAddr(false)}
+		s.Consul.Addr, s.ConsulPlain = "127.0.0.1:8500, "+m.Host.Addr(8501), m.Host.Addr(8502)+",127.0.0.1:8503"
+		a, stop := runAgent(t, o)
+		defer stop()
+		nodetest.Settle(10 * time.Second)
+
+		if got := a.Addresses().Consul; !strings.HasSuffix(got, ":8500") {
+			t.Errorf("got the address %q, want the first of --consul", got)
+		}
+		for _, tt := range []struct {
+			name        string
+			from        *nodetest.Machine
+			addr, token string
+			want        int
+		}{
+			{"local", m, "127.0.0.1:8500", "", http.StatusOK},
+			{"remote without TLS", s1, m.Host.Addr(8501), token, http.StatusBadRequest},
+			{"plain", s1, m.Host.Addr(8502), token, http.StatusOK},
+			{"plain without a token", s1, m.Host.Addr(8502), "", http.StatusForbidden},
+			{"plain from loopback", m, "127.0.0.1:8503", "", http.StatusForbidden},
+		} {
+			resp, err := (&http.Client{Transport: plainTransport(tt.from)}).Get("http://" + tt.addr + "/v1/catalog/services?token=" + tt.token)
+			if err != nil {
+				t.Fatalf("%s: %v", tt.name, err)
+			}
+			resp.Body.Close()
+			if resp.StatusCode != tt.want {
+				t.Errorf("%s: got status %d, want %d", tt.name, resp.StatusCode, tt.want)
+			}
+		}
+		if found, err := dnsCatalog(s1.Node).Instances("consul"); len(found) != 1 || found[0].Service.Port != 8501 {
+			t.Errorf("got the instances %+v, %v; want the node's own address, with port 8501", found, err)
+		}
+	})
+}
+
+func plainTransport(from *nodetest.Machine) *http.Transport {
+	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return from.Host.DialTCP(ctx, addr)
+	}}
+}
+
+func TestConsulAddressErrors(t *testing.T) {
+	for _, tt := range []struct{ consul, plain, want string }{
+		{"", "127.0.0.1:0", "--consul-plain requires --consul"},
+		{"127.0.0.1:0,", "", `--consul "": use HOST:PORT`},
+		{"127.0.0.1:0", "192.0.2.1:8500", "this node is not secured"},
+	} {
+		s := &Settings{Consul: EndpointSettings{Addr: tt.consul}, ConsulPlain: tt.plain}
+		if _, err := listenConsul(OSSystem{}, s); err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("--consul %q --consul-plain %q: got %v, want %q", tt.consul, tt.plain, err, tt.want)
+		}
+	}
+}
