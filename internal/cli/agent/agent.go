@@ -221,6 +221,9 @@ func StartDev(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.resolveInterfaces(); err != nil {
+		return nil, err
+	}
 	cfg := s.nodeConfig(o.System, log)
 	cfg.TemporaryHistory = true
 	n, err := startNode(ctx, cfg)
@@ -236,9 +239,12 @@ func startNode(ctx context.Context, cfg node.Config) (*node.Node, error) {
 	return n, nodeError(err)
 }
 
-// listen binds the addresses of the enabled endpoints.
+// listen resolves the interface names in the settings, and binds the addresses of the enabled endpoints.
 func (a *Agent) listen(sys System) (err error) {
 	s := &a.settings
+	if err := s.resolveInterfaces(); err != nil {
+		return err
+	}
 	if a.etcd, err = listenEtcd(sys, s); err != nil {
 		return err
 	}

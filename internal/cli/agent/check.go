@@ -38,6 +38,10 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 		errs = append(errs, err)
 	}
 
+	if err := s.resolveInterfaces(); err != nil {
+		return warnings, append(errs, err) // the remaining checks would look up the interface in DNS
+	}
+
 	// Remove the invalid settings that validate has already reported, so that
 	// node.Check does not report them again.
 	s.Join = slices.DeleteFunc(slices.Clone(s.Join), isBareToken)

@@ -42,6 +42,9 @@ func Enroll(ctx context.Context, o Options) (node.Enrollment, error) {
 	if err := cmp.Or(s.validate(o.DefaultDataDir)...); err != nil {
 		return node.Enrollment{}, err
 	}
+	if err := s.resolveInterfaces(); err != nil {
+		return node.Enrollment{}, err
+	}
 	log, err := NewLogger(o.Log, "warn", s.LogFormat)
 	if err != nil {
 		return node.Enrollment{}, err
@@ -56,13 +59,11 @@ func CheckUnit(s Settings, u packaged.Unit) (errs []error) {
 	if dir := cmp.Or(s.DataDir, packaged.StateDir); s.Durability != "memory" && !u.CanWrite(dir) {
 		errs = append(errs, usererr.Usagef("data-dir %s is read-only for meshkv.service; %s", dir, packaged.DataDirAdvice(dir)))
 	}
-	for _, l := range []struct{ setting, addr string }{
-		{"bind", s.Bind}, {"http", s.HTTP}, {"etcd", s.Etcd.Addr}, {"redis", s.Redis.Addr}, {"consul", s.Consul.Addr}, {"consul-plain", s.ConsulPlain}, {"dns", s.DNS.Addr},
-	} {
-		for _, addr := range splitAddrs(l.addr) {
+	for _, l := range s.listenAddrs() {
+		for _, addr := range splitAddrs(*l.value) {
 			_, text, _ := net.SplitHostPort(addr) // Check reports a malformed address
 			if port, err := strconv.Atoi(text); err == nil && !u.CanBind(port) {
-				errs = append(errs, usererr.Usagef("%s %s: meshkv.service may not bind port %d; choose a port above 1023, or %s", l.setting, addr, port, packaged.PortAdvice))
+				errs = append(errs, usererr.Usagef("%s %s: meshkv.service may not bind port %d; choose a port above 1023, or %s", l.name, addr, port, packaged.PortAdvice))
 			}
 		}
 	}

@@ -69,7 +69,7 @@ func (a *Agent) openPatiently(ctx context.Context, o Options, open func() error)
 
 // lacksAddress reports whether err can go away when the machine's network comes up.
 func lacksAddress(err error) bool {
-	return errors.Is(err, mesh.ErrNoAddress) || oserr.Is(err, syscall.EADDRNOTAVAIL) || errors.As(err, new(*net.DNSError))
+	return errors.Is(err, mesh.ErrNoAddress) || errors.Is(err, errNoInterfaceAddr) || oserr.Is(err, syscall.EADDRNOTAVAIL) || errors.As(err, new(*net.DNSError))
 }
 
 // withSandboxAdvice adds the fix to an error that the unit's sandbox may have caused.

@@ -127,6 +127,7 @@ func (a *app) agentRefusal() func(node string) string {
 // localAPIAddr returns the address at which this machine reaches an API that listens on
 // the address listen. It returns "" if listen is not HOST:PORT.
 func localAPIAddr(listen string) string {
+	listen, _ = agent.ResolveInterface(listen) // without an address, no agent listens there
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {
 		return ""
