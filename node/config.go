@@ -115,6 +115,13 @@ type Config struct {
 	// AllowCertAddr makes this server grant the CertAddr of other nodes. It cannot verify the
 	// address, so any member can then get a certificate for any IP address except a server's.
 	AllowCertAddr bool
+	// SharedNames are host names that this node shares with others, such as the DNS name of a service.
+	// A server adds them to its own certificate. Another node gets those that are in AllowSharedNames
+	// on the servers. Invalid names are ignored, and renewals keep a name that has been granted.
+	SharedNames []string
+	// AllowSharedNames are the host names that this server adds to the certificate of any member
+	// that asks for them.
+	AllowSharedNames []string
 	// Zone is the node's failure domain, such as a rack or an availability zone. Other
 	// members see it as [client.Member.Zone].
 	Zone string

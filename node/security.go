@@ -113,6 +113,7 @@ func (c Config) securityOptions() security.Options {
 		Logger:        c.Logger,
 		Archive:       c.archive,
 	}
+	o.SharedNames, o.AllowSharedNames = c.SharedNames, c.AllowSharedNames
 	if !c.inMemory() {
 		o.DataDir, o.IdentityPath = c.DataDir, filepath.Join(c.DataDir, identityFile)
 	}

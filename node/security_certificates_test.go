@@ -77,6 +77,34 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	})
 }
 
+// A member gets a shared name once a server allows it, as after an upgrade of the servers, and gets
+// no other name. A server keeps its own names.
+func TestSharedNames(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const shared = "consul.service.consul"
+		a := cluster.Start(node.Config{Name: "a", Init: true, CertNames: []string{"a.example.com"}})
+		b := cluster.Start(node.Config{Name: "b", Join: []string{a.JoinAddr(false)}, SharedNames: []string{"bank.example.com", "not_valid", shared}})
+		c := cluster.Start(node.Config{Name: "c", Join: []string{a.JoinAddr(false)}})
+		expect := func(m *nodetest.Machine, want string) {
+			t.Helper()
+			if got := strings.Join(node.VaultOf(m.Node).Identity().Terms().Names, " "); got != want {
+				t.Errorf("%s has the names %q, want %q", m.Name(), got, want)
+			}
+		}
+		nodetest.Settle(10 * time.Second)
+		expect(b, "")
+
+		a.Stop()
+		a.Config.SharedNames, a.Config.AllowSharedNames = []string{shared}, []string{shared}
+		a.Start()
+		nodetest.Settle(time.Minute)
+		expect(a, "a.example.com "+shared)
+		expect(b, shared)
+		expect(c, "")
+	})
+}
+
 // A member gets the address of its port mapping into its certificate only once a server
 // allows that, and keeps it when the CA is rotated. It never gets a server's address.
 func TestCertAddr(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -97,7 +98,8 @@ func CheckNames(names []string) error {
 }
 
 // Issue signs a node certificate. It is valid from one year before now until one year
-// after, or until the CA expires if that is sooner.
+// after, or until the CA expires if that is sooner. It omits the additional host names that the
+// CA's name constraints forbid.
 func (a *Authority) Issue(r *Request, terms Terms, now time.Time) (*x509.Certificate, error) {
 	if err := CheckNames(terms.Names); err != nil {
 		return nil, err
@@ -117,7 +119,12 @@ func (a *Authority) Issue(r *Request, terms Terms, now time.Time) (*x509.Certifi
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		URIs:        []*url.URL{uri},
-		DNSNames:    append([]string{nodeHost, "localhost"}, terms.Names...),
+		DNSNames:    []string{nodeHost, "localhost"},
+	}
+	for _, name := range terms.Names {
+		if a.permitsName(name) {
+			template.DNSNames = append(template.DNSNames, name)
+		}
 	}
 	if hostName.MatchString(r.Name) { // a valid node name, such as "a..b", may not be a valid host name
 		template.DNSNames = append(template.DNSNames, r.Name)
@@ -148,6 +155,17 @@ func (a *Authority) permits(ip net.IP) bool {
 	contains := func(n *net.IPNet) bool { return n.Contains(ip) }
 	return !slices.ContainsFunc(a.Chain(), func(c *x509.Certificate) bool {
 		return slices.ContainsFunc(c.ExcludedIPRanges, contains) || len(c.PermittedIPRanges) > 0 && !slices.ContainsFunc(c.PermittedIPRanges, contains)
+	})
+}
+
+// permitsName is like permits, for a host name.
+func (a *Authority) permitsName(name string) bool {
+	contains := func(domain string) bool { // a leading dot excludes the domain itself
+		name, domain := strings.ToLower(name), strings.ToLower(domain)
+		return domain == "" || name == domain || strings.HasSuffix(name, "."+strings.TrimPrefix(domain, "."))
+	}
+	return !slices.ContainsFunc(a.Chain(), func(c *x509.Certificate) bool {
+		return slices.ContainsFunc(c.ExcludedDNSDomains, contains) || len(c.PermittedDNSDomains) > 0 && !slices.ContainsFunc(c.PermittedDNSDomains, contains)
 	})
 }
 

@@ -92,3 +92,17 @@ func TestLoopbackRespectsNameConstraints(t *testing.T) {
 		t.Errorf("the certificate names %v, which its CA forbids", ips)
 	}
 }
+
+func TestNamesRespectNameConstraints(t *testing.T) {
+	a := newExternalCA().intermediate(newAuthority(t), func(c *x509.Certificate) {
+		c.PermittedDNSDomains = []string{nodeHost, "localhost", "trial", "a", ".example.com"}
+		c.ExcludedDNSDomains = []string{"secret.example.com"}
+	})
+	id, err := a.Node("a", Terms{Kind: Member, Names: []string{"consul.service.consul", "API.Example.com", "example.com", "db.secret.example.com"}}, today)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if names := id.Terms().Names; len(names) != 1 || names[0] != "API.Example.com" {
+		t.Errorf("got the names %q, want only the one that the CA allows", names)
+	}
+}

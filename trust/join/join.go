@@ -86,7 +86,13 @@ func Renew(ctx context.Context, conn net.Conn, own *trust.Identity, authorities 
 // RenewMapped is like Renew, but also asks for the address mapped in the certificate (see
 // trust.Terms.MappedAddr). A server that does not allow this omits the address.
 func RenewMapped(ctx context.Context, conn net.Conn, own *trust.Identity, authorities []*x509.Certificate, clock trust.Clock, mapped netip.Addr) (*Welcome, error) {
-	w, err := requestCertificate(ctx, tls.Client(conn, own.Dial(authorities, clock, trust.JoinProtocol)), "", pkix.Name{CommonName: own.Name}, mapped)
+	return RenewNamed(ctx, conn, own, authorities, clock, mapped, nil)
+}
+
+// RenewNamed is like RenewMapped, but also asks for additional host names. The server omits
+// those that it does not allow, and servers before version 0.6 omit them all.
+func RenewNamed(ctx context.Context, conn net.Conn, own *trust.Identity, authorities []*x509.Certificate, clock trust.Clock, mapped netip.Addr, names []string) (*Welcome, error) {
+	w, err := requestCertificate(ctx, tls.Client(conn, own.Dial(authorities, clock, trust.JoinProtocol)), "", pkix.Name{CommonName: own.Name}, mapped, names...)
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +105,7 @@ func RenewMapped(ctx context.Context, conn net.Conn, own *trust.Identity, author
 
 // requestCertificate generates a key, requests a certificate for it, and builds the
 // Welcome from the answer.
-func requestCertificate(ctx context.Context, conn *tls.Conn, token string, subject pkix.Name, mapped netip.Addr) (w *Welcome, err error) {
+func requestCertificate(ctx context.Context, conn *tls.Conn, token string, subject pkix.Name, mapped netip.Addr, names ...string) (w *Welcome, err error) {
 	name := subject.CommonName
 	defer conn.NetConn().Close()
 	key, err := trust.NewKey()
@@ -107,8 +113,8 @@ func requestCertificate(ctx context.Context, conn *tls.Conn, token string, subje
 		return nil, err
 	}
 	csr, err := trust.NewRequest(name, key)
-	if err == nil && (mapped.IsValid() || subject.OrganizationalUnit != nil) { // older servers ignore both
-		template := &x509.CertificateRequest{Subject: subject}
+	if err == nil && (mapped.IsValid() || len(names) > 0 || subject.OrganizationalUnit != nil) { // older servers ignore these
+		template := &x509.CertificateRequest{Subject: subject, DNSNames: names}
 		if mapped.IsValid() {
 			template.IPAddresses = []net.IP{mapped.AsSlice()}
 		}

@@ -25,7 +25,8 @@ const (
 //
 // Serve grants the address in a request of [RenewMapped] only if the Host also has a method
 // GrantMappedAddr(name string, addr netip.Addr) bool that returns true, because it cannot verify
-// the address.
+// the address. Likewise, it grants a host name in a request of [RenewNamed] only if the method
+// GrantHostName(name string) bool returns true.
 type Host interface {
 	// Trust calls f with the record store, which f must not modify or retain.
 	Trust(f func(*trust.Store))
@@ -153,6 +154,7 @@ func admit(ctx context.Context, conn *tls.Conn, addr netip.Addr, message []byte,
 		return id, answer{}, err
 	}
 	terms.Addr, terms.MappedAddr = addr, grantedAddr(host, csr.Name, req.csr)
+	terms.Names = withGrantedNames(host, terms.Names, req.csr)
 	cert, err := authority.Issue(csr, terms, now)
 	if err != nil {
 		return id, answer{}, err
@@ -190,6 +192,20 @@ func grantedAddr(host Host, name string, der []byte) netip.Addr {
 		}
 	}
 	return netip.Addr{}
+}
+
+// withGrantedNames adds the host names that a valid request asks for to names, as far as the host
+// allows them and they fit in a certificate.
+func withGrantedNames(host Host, names []string, der []byte) []string {
+	policy, ok := host.(interface{ GrantHostName(name string) bool })
+	if csr, err := x509.ParseCertificateRequest(der); ok && err == nil {
+		for _, name := range csr.DNSNames {
+			if more := append(slices.Clip(names), name); !slices.Contains(names, name) && policy.GrantHostName(name) && trust.CheckNames(more) == nil {
+				names = more
+			}
+		}
+	}
+	return names
 }
 
 // withTimeout calls f, and interrupts it by closing conn when ctx is done or the

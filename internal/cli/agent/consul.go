@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -71,6 +72,22 @@ func splitAddrs(list string) (addrs []string) {
 		addrs = append(addrs, strings.TrimSpace(addr))
 	}
 	return addrs
+}
+
+func (s *Settings) dnsDomain() string {
+	return strings.Trim(cmp.Or(s.DNS.Domain, dns.DefaultDomain), ".")
+}
+
+// consulCertNames returns the DNS names of the service consul that the node's certificate needs,
+// and those that the node grants to others if it is a server. An agent that serves Consul's API only
+// on loopback needs none, because the service does not list it unless the node is on loopback too.
+func (s *Settings) consulCertNames() (own, granted []string) {
+	granted = consul.ServiceDNSNames(s.Datacenter, s.dnsDomain())
+	listed := func(addr string) bool { return !isLoopback(addr) || isLoopback(cmp.Or(s.Advertise, s.Bind)) }
+	if slices.ContainsFunc(splitAddrs(s.Consul.Addr), listed) {
+		own = granted
+	}
+	return own, granted
 }
 
 // A consulListener holds all listeners of the Consul endpoint. Its address is the first of --consul.
@@ -143,7 +160,7 @@ func (a *Agent) serveConsul() error {
 	meta, _ := a.settings.nodeMeta() // validate has reported any error
 	server, err := consul.New(a.node, consul.Options{
 		Keyspace: a.settings.Consul.Keyspace, Datacenter: a.settings.Datacenter, NodeMeta: meta, NodeTimeout: a.settings.ConsulNodeTimeout, Logger: a.log,
-		Domain: strings.Trim(cmp.Or(a.settings.DNS.Domain, dns.DefaultDomain), "."),
+		Domain: a.settings.dnsDomain(),
 	})
 	if err == nil {
 		a.consul.serve(&a.wg, consulServer{server}, a.log)

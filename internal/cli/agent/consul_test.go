@@ -89,3 +89,21 @@ func TestConsulAddressErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestConsulCertNames(t *testing.T) {
+	const names = "consul.service.example.com consul.service.zurich.example.com"
+	for _, tt := range []struct{ consul, bind, want string }{
+		{"", "", ""},
+		{"127.0.0.1:8500", "", ""},
+		{"127.0.0.1:8500", "127.0.0.1:7950", names},
+		{"127.0.0.1:8500,10.0.0.1:8500", "", names},
+		{":8500", "10.0.0.1:7950", names},
+	} {
+		s := DefaultSettings()
+		s.Consul.Addr, s.Bind, s.Datacenter, s.DNS.Domain = tt.consul, tt.bind, "zurich", "Example.com."
+		cfg := s.nodeConfig(OSSystem{}, nil)
+		if own, granted := strings.Join(cfg.SharedNames, " "), strings.Join(cfg.AllowSharedNames, " "); own != tt.want || granted != names {
+			t.Errorf("--consul %q --bind %q: asks for %q and grants %q, want %q and %q", tt.consul, tt.bind, own, granted, tt.want, names)
+		}
+	}
+}

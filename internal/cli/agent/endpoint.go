@@ -47,15 +47,13 @@ func checkEndpointKeyspace(protocol, name, suffix string) error {
 // openEndpoint binds an endpoint's address, before the node starts. It rejects a
 // non-loopback address unless the node is secured or s.Insecure is set.
 func openEndpoint(sys System, protocol, addr string, s *Settings) (*endpoint, error) {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
+	if _, _, err := net.SplitHostPort(addr); err != nil {
 		return nil, usererr.Usagef("--%s %q: use HOST:PORT", protocol, display.Printable(addr))
 	}
-	ip, err := netip.ParseAddr(host)
 	switch {
 	case s.HTTP == "off" && !s.secured():
 		return nil, usererr.Usagef("--%s requires the node's API; set --http to an address instead of off", protocol)
-	case !s.Insecure && !s.secured() && host != "localhost" && (err != nil || !ip.IsLoopback()):
+	case !s.Insecure && !s.secured() && !isLoopback(addr):
 		return nil, usererr.Usagef("--%s %q is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or pass --insecure if the whole network is trusted", protocol, display.Printable(addr))
 	}
 	ln, err := sys.Listen(addr)
@@ -67,6 +65,13 @@ func openEndpoint(sys System, protocol, addr string, s *Settings) (*endpoint, er
 	}
 	timeout, _ := s.shutdownTimeouts()
 	return &endpoint{protocol: protocol, listener: ln, timeout: timeout}, nil
+}
+
+// isLoopback reports whether addr is HOST:PORT with a loopback host.
+func isLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
 // serve starts serving the endpoint's clients on a goroutine of wg.

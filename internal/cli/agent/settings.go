@@ -256,6 +256,7 @@ func (s *Settings) nodeConfig(sys System, log *slog.Logger) node.Config {
 	if s.Consul.Addr != "" {
 		cfg.StrongKeyspaces = append(cfg.StrongKeyspaces, s.Consul.Keyspace)
 	}
+	cfg.SharedNames, cfg.AllowSharedNames = s.consulCertNames()
 	_, cfg.ShutdownTimeout = s.shutdownTimeouts()
 	sys.Configure(&cfg)
 	return cfg

@@ -54,14 +54,19 @@ func OfferOwnService(ctx context.Context, n Registrar, addrs ...string) error {
 	return n.OfferService(ctx, s, isOwnService)
 }
 
+// ServiceDNSNames returns the DNS names of the service consul.
+func ServiceDNSNames(datacenter, domain string) []string {
+	return qualify(ownService+".service", datacenter, domain)
+}
+
 // ownDNSNames returns the names under which the cluster's DNS lists the API of a node.
-func ownDNSNames(node string, o Options) (names []string) {
-	for _, name := range []string{ownService + ".service.", node + ".node."} {
-		for _, domain := range []string{o.Domain, o.Datacenter + "." + o.Domain} {
-			names = append(names, strings.ToLower(name+domain))
-		}
-	}
-	return names
+func ownDNSNames(node string, o Options) []string {
+	return append(ServiceDNSNames(o.Datacenter, o.Domain), qualify(node+".node", o.Datacenter, o.Domain)...)
+}
+
+// qualify returns name in the domain, without and with the datacenter.
+func qualify(name, datacenter, domain string) []string {
+	return []string{strings.ToLower(name + "." + domain), strings.ToLower(name + "." + datacenter + "." + domain)}
 }
 
 // withLocalHost returns r, with localhost in place of a Host that is one of the agent's DNS

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -102,6 +103,11 @@ func (h enrollmentHost) GrantMappedAddr(name string, addr netip.Addr) bool {
 	granted := h.m.opts.AllowCertAddr && !h.m.isServerAddr(addr)
 	h.m.cluster.Logger.Info("certificate requested for an additional address", "peer", name, "addr", addr, "granted", granted)
 	return granted
+}
+
+// GrantHostName implements the optional method of join.Host.
+func (h enrollmentHost) GrantHostName(name string) bool {
+	return slices.Contains(h.m.opts.AllowSharedNames, name)
 }
 
 // isServerAddr reports whether ip is the address of a server, running or not.

@@ -42,6 +42,9 @@ type Options struct {
 	CertAddr      netip.Addr // additional IP address for the certificate of a plain member
 	AllowCertAddr bool       // this server grants the CertAddr of other nodes
 
+	SharedNames      []string // host names that this node asks for in its certificate
+	AllowSharedNames []string // the SharedNames of other nodes that this server grants
+
 	Network mesh.Network     // nil means the machine's network
 	Now     func() time.Time // the node's wall clock
 	Logger  *slog.Logger     // required by Plan.Open only

@@ -36,7 +36,7 @@ func (m *Manager) renewLoop(ctx context.Context) {
 	// longer has an issue date in the future. This happens only once.
 	outdated := terms.Addr != addr.Addr() || peers.Postdated(m.vault.Issued().UnixMilli(), m.vault.Now()) || !slices.Equal(m.certNames(), terms.Names)
 	outdated = outdated || m.lacksCertAddr()
-	delay := renewRetryDelay
+	delay, warned := renewRetryDelay, false
 	for {
 		addrChanged := m.cluster.Mesh.AddrChanged()
 		if current, _ := netip.ParseAddrPort(m.cluster.Mesh.Addr()); current != addr {
@@ -53,8 +53,17 @@ func (m *Manager) renewLoop(ctx context.Context) {
 				// Assume that the new certificate has the right address, instead of
 				// comparing again. Behind NAT, the comparison would always fail,
 				// because the certificate has the address that the server saw.
-				outdated, delay = false, renewCheckInterval
 				m.cluster.Logger.Info("certificate renewed", "expires", m.vault.Identity().Expires)
+				missing := m.missingNames()
+				if len(missing) > 0 && !warned {
+					warned = true
+					m.cluster.Logger.Warn("the new certificate lacks host names, so clients cannot verify this node under them; the servers must run version 0.6 or later "+
+						"with this node's --dns-domain and --datacenter, and the CA's name constraints must allow the names", "names", missing)
+				}
+				// A member asks again with backoff, because the servers may be upgraded after it.
+				if outdated = len(missing) > 0 && m.vault.Authority() == nil; !outdated {
+					delay = renewCheckInterval
+				}
 			case due || nextCA != nil || m.lacksCertAddr():
 				outdated = outdated || errors.Is(err, errCertAddrOmitted)
 				m.cluster.Logger.Warn("failed to renew this node's certificate; will retry", "expires", m.vault.Identity().Expires, "again_in", delay, "err", err)
@@ -103,12 +112,30 @@ func (m *Manager) nextCA() (cert *x509.Certificate) {
 	return cert
 }
 
-// certNames returns the additional host names for the node's next certificate.
+// certNames returns the additional host names for the node's next certificate. It includes the
+// shared names as far as they fit.
 func (m *Manager) certNames() []string {
-	if len(m.opts.CertNames) > 0 {
-		return m.opts.CertNames
+	names := m.opts.CertNames
+	if len(names) == 0 {
+		names = m.vault.Identity().Terms().Names
 	}
-	return m.vault.Identity().Terms().Names
+	for _, name := range m.opts.SharedNames {
+		if more := append(slices.Clip(names), name); !slices.Contains(names, name) && trust.CheckNames(more) == nil {
+			names = more
+		}
+	}
+	return names
+}
+
+// missingNames returns the shared names that a renewal should add to the node's certificate.
+func (m *Manager) missingNames() (missing []string) {
+	id := m.vault.Identity()
+	for _, name := range m.certNames() {
+		if slices.Contains(m.opts.SharedNames, name) && !slices.Contains(id.Terms().Names, name) && name != id.Name {
+			missing = append(missing, name)
+		}
+	}
+	return missing
 }
 
 // errOldCA indicates that a server still signs with the previous CA.
@@ -140,7 +167,7 @@ func (m *Manager) renew(ctx context.Context, addr netip.Addr, nextCA *x509.Certi
 		if err != nil {
 			return nil, err
 		}
-		w, err := join.RenewMapped(ctx, conn, m.vault.Identity(), authorities, m.vault.Now, m.opts.CertAddr)
+		w, err := join.RenewNamed(ctx, conn, m.vault.Identity(), authorities, m.vault.Now, m.opts.CertAddr, m.missingNames())
 		if err == nil && nextCA != nil && (trust.HashOf(w.Identity.Authority()) != trust.HashOf(nextCA) || w.Identity.Authority().NotAfter.Before(nextCA.NotAfter)) {
 			fallback, err = w, errOldCA
 		}
