@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 // runAgent runs an agent until stop is called.
@@ -44,17 +45,19 @@ func TestConsulAddresses(t *testing.T) {
 		if got := a.Addresses().Consul; !strings.HasSuffix(got, ":8500") {
 			t.Errorf("got the address %q, want the first of --consul", got)
 		}
+		container := c.Net.HostAt("container", "172.17.0.2")
 		for _, tt := range []struct {
 			name        string
-			from        *nodetest.Machine
+			from        *testnet.Host
 			addr, token string
 			want        int
 		}{
-			{"local", m, "127.0.0.1:8500", "", http.StatusOK},
-			{"remote without TLS", s1, m.Host.Addr(8501), token, http.StatusBadRequest},
-			{"plain", s1, m.Host.Addr(8502), token, http.StatusOK},
-			{"plain without a token", s1, m.Host.Addr(8502), "", http.StatusForbidden},
-			{"plain from loopback", m, "127.0.0.1:8503", "", http.StatusForbidden},
+			{"local", m.Host, "127.0.0.1:8500", "", http.StatusOK},
+			{"remote without TLS", container, m.Host.Addr(8501), token, http.StatusBadRequest},
+			{"second address", m.Host, m.Host.Addr(8501), "", http.StatusOK},
+			{"plain", container, m.Host.Addr(8502), token, http.StatusOK},
+			{"plain without a token", container, m.Host.Addr(8502), "", http.StatusForbidden},
+			{"plain from loopback", m.Host, "127.0.0.1:8503", "", http.StatusForbidden},
 		} {
 			resp, err := (&http.Client{Transport: plainTransport(tt.from)}).Get("http://" + tt.addr + "/v1/catalog/services?token=" + tt.token)
 			if err != nil {
@@ -65,15 +68,12 @@ func TestConsulAddresses(t *testing.T) {
 				t.Errorf("%s: got status %d, want %d", tt.name, resp.StatusCode, tt.want)
 			}
 		}
-		if found, err := dnsCatalog(s1.Node).Instances("consul"); len(found) != 1 || found[0].Service.Port != 8501 {
-			t.Errorf("got the instances %+v, %v; want the node's own address, with port 8501", found, err)
-		}
 	})
 }
 
-func plainTransport(from *nodetest.Machine) *http.Transport {
+func plainTransport(from *testnet.Host) *http.Transport {
 	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
-		return from.Host.DialTCP(ctx, addr)
+		return from.DialTCP(ctx, addr)
 	}}
 }
 

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"maps"
 	"path/filepath"
+	"slices"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
@@ -35,7 +36,7 @@ func (s *Settings) InputFiles(config string) []string {
 		files, _ := consul.DefinitionFiles(path) // Check reports the error
 		paths = append(append(paths, path), files...)
 	}
-	return paths
+	return slices.Compact(paths) // DefinitionFiles repeats a path that is a file
 }
 
 // CheckServiceFiles returns an error that any reload would find in the service files. Only the
