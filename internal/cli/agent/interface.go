@@ -1,17 +1,19 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"net"
 	"net/netip"
 	"strings"
+	"time"
 )
 
 // errNoInterfaceAddr means that an interface has no usable address yet.
 var errNoInterfaceAddr = errors.New("the network interface has no IP address")
 
 // ResolveInterface replaces the host of addr, which is HOST:PORT or HOST, with an IP address if it
-// names a network interface. Otherwise it returns addr unchanged.
+// names a network interface, and is no host name. Otherwise it returns addr unchanged.
 func ResolveInterface(addr string) (string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	hasPort := err == nil
@@ -22,8 +24,8 @@ func ResolveInterface(addr string) (string, error) {
 		return addr, nil
 	}
 	device, err := net.InterfaceByName(host)
-	if err != nil {
-		return addr, nil // a host name
+	if err != nil || isHostName(host) {
+		return addr, nil
 	}
 	addrs, err := device.Addrs()
 	if err != nil {
@@ -37,6 +39,13 @@ func ResolveInterface(addr string) (string, error) {
 		return net.JoinHostPort(ip.String(), port), nil
 	}
 	return ip.String(), nil
+}
+
+func isHostName(name string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	_, err := net.DefaultResolver.LookupHost(ctx, name)
+	return err == nil
 }
 
 // preferredIP returns the first IPv4 address of an interface, or else its first IPv6 address, or

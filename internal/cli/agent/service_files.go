@@ -31,7 +31,7 @@ func (s *Settings) readServiceFiles(o consul.FileOptions) (*consul.Definitions, 
 // InputFiles returns the files and directories outside its data directory that the agent reads.
 // config is the path of the configuration file. Paths that are not set are empty.
 func (s *Settings) InputFiles(config string) []string {
-	paths := []string{config, s.Authority}
+	paths := []string{config, s.Authority, s.ConsulBridge.TokenFile}
 	for _, path := range s.ServiceFiles {
 		files, _ := consul.DefinitionFiles(path) // Check reports the error
 		paths = append(append(paths, path), files...)

@@ -39,7 +39,13 @@ func (a *app) checkAgent(cmd *cobra.Command, config string, s *agent.Settings) e
 	if s.Durability == "memory" {
 		dataDir = ""
 	}
-	invalid = append(invalid, agent.CheckReadable(s.InputFiles(config), dataDir, unit)...)
+	for _, err := range agent.CheckReadable(s.InputFiles(config), dataDir, unit) {
+		if unit != nil {
+			invalid = append(invalid, err)
+		} else { // an agent that root starts reads its files before it changes its user
+			fmt.Fprintln(a.stderr, "warning:", err)
+		}
+	}
 	return a.printCheckErrors(append(errs, invalid...))
 }
 
