@@ -3,7 +3,9 @@
 package systemd
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
@@ -54,4 +56,50 @@ func TestWithoutSystemd(t *testing.T) {
 	h.expect("meshkv init", "meshkv agent --config /etc/meshkv.toml")
 	h.run("meshkv agent --config /etc/meshkv.toml & meshkv wait; meshkv put demo/a 1; kill $!; wait $!")
 	h.expect("find /var/lib/meshkv ! -user meshkv", "^$")
+}
+
+// TestUnattendedInstallation sets up one host at a time, as a serial playbook does, and then repeats every script. A script that
+// waited for another host would time out.
+func TestUnattendedInstallation(t *testing.T) {
+	s := newSite(t, 5)
+	recipe := blocks(t, "install.md", "Unattended installation")
+	createCA, onServer, onAgent, wait := "mkdir -p /root/admin; cd /root/admin; "+recipe[0], recipe[1], recipe[2], recipe[3]
+	for _, h := range s.hosts {
+		h.install()
+	}
+	admin, early, late := s.hosts[0], s.hosts[3], s.hosts[4]
+	setUp := func(h *host) {
+		admin.run(createCA)
+		file, script := "authority.pem", onServer
+		if h == early || h == late {
+			file, script = "join-token", onAgent
+		}
+		h.run(fmt.Sprintf("cd; mkdir -p ca; cat >ca/%s <<END\n%s\nEND\n%s", file, admin.run("cat /root/admin/ca/"+file), script))
+	}
+
+	setUp(early)
+	early.await(unitStatus, "enroll")
+	setUp(early)
+	time.Sleep(2 * time.Minute) // the agent then gives up on its servers, and systemd must restart it
+	early.await("systemctl show --value --property NRestarts meshkv", "^[1-9]")
+	for _, h := range []*host{s.hosts[2], s.hosts[0], s.hosts[1], late} {
+		setUp(h)
+	}
+	for _, h := range []*host{late, early, s.hosts[0], s.hosts[1], s.hosts[2]} {
+		h.run(wait)
+	}
+	s.createKeyspaces()
+	s.write("one")
+
+	for _, h := range s.hosts {
+		pid := h.run(unitPID)
+		setUp(h)
+		h.run(wait)
+		h.expect(unitPID, "^"+pid+"$")
+		h.expect("! setpriv --reuid nobody meshkv put config/a b", "denied")
+		h.expect("stat -c '%U:%G %a' /etc/meshkv.toml", "^root:meshkv 640$")
+	}
+	s.hosts[0].reboot()
+	early.reboot()
+	s.expectWhole("one")
 }
