@@ -44,6 +44,9 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 
 	// Remove the invalid settings that validate has already reported, so that
 	// node.Check does not report them again.
+	if s.needsAutoJoin() {
+		s.Join = nil
+	}
 	s.Join = slices.DeleteFunc(slices.Clone(s.Join), isBareToken)
 	if s.DataDir == "" || !slices.Contains([]string{"async", "fsync"}, s.Durability) {
 		s.Durability = "memory"

@@ -183,6 +183,9 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	if slices.ContainsFunc(s.Join, isBareToken) {
 		add(usererr.Usagef("--join: the join token needs the address of a node; use TOKEN@HOST, as printed by 'meshkv join-token'"))
 	}
+	if s.needsAutoJoin() { // the entry may contain cloud credentials, so the error does not quote it
+		add(usererr.Usagef("--join: meshkv does not support Consul's cloud auto-join (provider=...); list the addresses of some nodes, or a DNS name that resolves to them"))
+	}
 	_, err := parseMaxMemory(s.MaxMemory)
 	add(err)
 	add(s.checkDatacenter())
@@ -214,6 +217,14 @@ func (s *Settings) hasCertificate() bool {
 // rejected, because resolving it as a host name would leak it to DNS servers.
 func isBareToken(join string) bool {
 	return !strings.Contains(join, "@") && (strings.HasPrefix(join, "mkvs_") || strings.HasPrefix(join, "mkvj_"))
+}
+
+// needsAutoJoin reports whether --join has a query for Consul's cloud auto-join, such as
+// "provider=aws tag_key=role", and no address through which the node could join instead.
+// A comma splits such a query into several entries.
+func (s *Settings) needsAutoJoin() bool {
+	return slices.ContainsFunc(s.Join, func(join string) bool { return strings.Contains(join, "provider=") }) &&
+		!slices.ContainsFunc(s.Join, func(join string) bool { return !strings.Contains(join, "=") })
 }
 
 // shutdownTimeouts divides ShutdownTimeout between the endpoints, which

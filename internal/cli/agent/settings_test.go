@@ -1,10 +1,13 @@
 package agent
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 func TestFlagsOfIdenticalReplicas(t *testing.T) {
@@ -35,4 +38,26 @@ func TestSettingsForOlderClients(t *testing.T) {
 	if quiet, lenient := s.nodeConfig(OSSystem{}, nil).QuietHolds, s.redisOptions().LenientScripts; !quiet || !lenient {
 		t.Errorf("QuietHolds is %v, and LenientScripts is %v", quiet, lenient)
 	}
+}
+
+func TestCloudAutoJoin(t *testing.T) {
+	const aws = "provider=aws tag_key=role secret_access_key=hunter2"
+	for join, rejected := range map[string]bool{
+		aws: true, "mkvj_abc@" + aws: true, "provider=k8s label_selector=app=consul,component=server": true,
+		aws + ",127.0.0.1": false, "provider.test": false,
+	} {
+		s := DefaultSettings()
+		s.Join = strings.Split(join, ",")
+		if errs := s.validate("data"); (len(errs) > 0) != rejected {
+			t.Fatalf("%s: got %v, want rejected = %v", join, errs, rejected)
+		}
+	}
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		o, _ := virtualOptions(c)
+		o.Settings.Join = []string{aws}
+		_, errs := Check(t.Context(), o, "")
+		if len(errs) != 1 || !strings.Contains(errs[0].Error(), "cloud auto-join") || strings.Contains(errs[0].Error(), "hunter2") {
+			t.Errorf("got %v, want one error that names cloud auto-join, without the secret", errs)
+		}
+	})
 }
