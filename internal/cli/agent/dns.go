@@ -25,6 +25,7 @@ type DNSSettings struct {
 	Forward      []string
 	TTL          time.Duration
 	MaxAddresses int
+	OnlyPassing  bool
 }
 
 func (s *DNSSettings) addFlags(f *pflag.FlagSet) {
@@ -33,6 +34,7 @@ func (s *DNSSettings) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&s.Forward, "dns-forward", nil, "comma-separated IP[:PORT] of resolvers for names outside --dns-domain (default: such queries are refused)")
 	f.DurationVar(&s.TTL, "dns-ttl", 0, "how long resolvers may cache DNS answers")
 	f.IntVar(&s.MaxAddresses, "dns-max-addresses", 0, "most addresses in the DNS answer for a service, chosen at random (default: all)")
+	f.BoolVar(&s.OnlyPassing, "dns-only-passing", false, "omit instances with the status warning from DNS answers, as well as critical ones")
 }
 
 // A dnsListener is the TCP listener of the DNS endpoint, together with its UDP socket.
@@ -49,7 +51,7 @@ func listenDNS(sys System, s *Settings) (*endpoint, error) {
 	if s.DNS.Addr == "" {
 		return nil, nil
 	}
-	l := &dnsListener{options: dns.Options{Domain: s.DNS.Domain, Datacenter: s.Datacenter, TTL: s.DNS.TTL, MaxAddresses: s.DNS.MaxAddresses}}
+	l := &dnsListener{options: dns.Options{Domain: s.DNS.Domain, Datacenter: s.Datacenter, TTL: s.DNS.TTL, MaxAddresses: s.DNS.MaxAddresses, OnlyPassing: s.DNS.OnlyPassing}}
 	if err := l.options.Validate(); err != nil {
 		return nil, usererr.Usagef("--dns: %v", err)
 	}

@@ -24,6 +24,7 @@ var replacements = []struct{ settings, advice string }{
 	{"recursors", "use --dns-forward"},
 	{"dns_config.service_ttl dns_config.node_ttl", "use --dns-ttl"},
 	{"dns_config.a_record_limit dns_config.udp_answer_limit", "use --dns-max-addresses"},
+	{"dns_config.only_passing", "use --dns-only-passing"},
 	{"enable_script_checks enable_local_script_checks", "use --script-checks, which allows scripts only in files"},
 	{"leave_on_terminate skip_leave_on_interrupt", "use --leave-on-terminate"},
 	{"reconnect_timeout", "use --reap-after"},

@@ -148,6 +148,14 @@ func TestReadDefinitions(t *testing.T) {
 		`line 5: ignored "ports.grpc": no setting replaces it`, `line 7: ignored "check_update_interval"`, "template.hcl: line 1: invalid character")
 }
 
+func TestOnlyPassingNamesItsFlag(t *testing.T) {
+	d, err := ReadDefinitions([]string{writeFiles(t, "consul.hcl", "dns_config {\n only_passing = true\n}")}, withScripts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantWarnings(t, d, `line 2: ignored the Consul setting "dns_config.only_passing": use --dns-only-passing`)
+}
+
 func TestRejectedDefinitions(t *testing.T) {
 	for want, files := range map[string][]string{
 		"a.json: line 3: invalid character":                                         {"a.json", "{\n\"service\": {\"name\": \"a\",\n}}"},

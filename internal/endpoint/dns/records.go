@@ -33,8 +33,9 @@ func (b *builder) addInstances(instances []client.ServiceInstance, selects func(
 			selected = append(selected, &instances[i])
 		}
 	}
+	selected = b.mergeCopies(selected)
 	var hostname string
-	seen := map[endpoint]bool{} // instances can share an address, and even a port
+	seen := map[endpoint]bool{} // instances can share an address
 	limit := b.limit
 	if b.maxAddresses > 0 && b.q.Qtype != dns.TypeSRV {
 		limit = b.aliases + min(limit, b.maxAddresses)
@@ -45,7 +46,7 @@ func (b *builder) addInstances(instances []client.ServiceInstance, selects func(
 		selected[pick] = selected[n]
 		host := i.Host()
 		ip, err := netip.ParseAddr(host)
-		if err != nil && (b.loops(host) || b.namesService(host, i.Service.Name)) {
+		if err != nil && b.meansOwnNode(i) {
 			host = i.Node.Address
 			ip, err = netip.ParseAddr(host)
 		}
@@ -65,6 +66,34 @@ func (b *builder) addInstances(instances []client.ServiceInstance, selects func(
 		b.addHost(hostname)
 	}
 	return len(selected) > 0
+}
+
+// mergeCopies keeps one of the instances that set the same address and port, as the
+// registrations of an external service at several nodes do. Otherwise each copy would raise
+// the chance that its address comes first. It reuses the slice.
+func (b *builder) mergeCopies(instances []*client.ServiceInstance) []*client.ServiceInstance {
+	merged := instances[:0]
+	index := make(map[endpoint]int, len(instances)) // into merged
+	for _, i := range instances {
+		key := endpoint{host: strings.ToLower(strings.TrimSuffix(i.Service.Address, ".")), port: i.Service.Port}
+		at, isCopy := index[key]
+		switch {
+		case key.host == "", isCopy && b.meansOwnNode(i):
+			merged = append(merged, i)
+		case !isCopy:
+			index[key] = len(merged)
+			merged = append(merged, i)
+		case merged[at].Status != client.CheckPassing:
+			merged[at] = i // the status selects the SRV weight
+		}
+	}
+	return merged
+}
+
+// meansOwnNode reports whether the host name of an instance leads back to the query or to the
+// instance's service. The node's address then replaces it.
+func (b *builder) meansOwnNode(i *client.ServiceInstance) bool {
+	return b.loops(i.Host()) || b.namesService(i.Host(), i.Service.Name)
 }
 
 // canAlias reports whether host can be the target of a CNAME or SRV record.

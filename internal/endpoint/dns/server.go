@@ -60,6 +60,8 @@ type Options struct {
 	// MaxAddresses, if positive, limits the addresses in the answer for a service. Such an
 	// answer is not marked as truncated.
 	MaxAddresses int
+	// OnlyPassing omits instances with the status warning from the answer for a service in Domain.
+	OnlyPassing bool
 	// ShortNames resolves a name with a single label as a service, if there is one.
 	ShortNames bool
 	// Aliases, if set, returns the instances that a name outside Domain means to the client

@@ -234,6 +234,69 @@ func TestUnusableAndDuplicateInstances(t *testing.T) {
 	})
 }
 
+// copies returns n instances with one address and port, at the nodes n1, n2 and so on, whose addresses are 10.0.0.1, 10.0.0.2 and so on.
+func copies(n int, service, addr string, status client.CheckStatus) (instances []client.ServiceInstance) {
+	for i := 1; i <= n; i++ {
+		instances = append(instances, client.ServiceInstance{
+			Service: client.Service{Name: service, Address: addr, Port: 5432, Weights: client.ServiceWeights{Passing: 5, Warning: 2}},
+			Node:    client.ServiceNode{Name: fmt.Sprint("n", i), Address: fmt.Sprint("10.0.0.", i)}, Status: status,
+		})
+	}
+	return instances
+}
+
+// An endpoint that several nodes register counts once, with its best status.
+func TestCopiesOfAnEndpoint(t *testing.T) {
+	const passing, warning = client.CheckPassing, client.CheckWarning
+	s := newServer(t, Options{Catalog: fakeCatalog{instances: map[string][]client.ServiceInstance{
+		"names":  slices.Concat(copies(5, "names", "a.test", passing), copies(4, "names", "A.test.", passing), copies(1, "names", "b.test", passing)),
+		"ips":    slices.Concat(copies(9, "ips", "192.0.2.1", passing), copies(1, "ips", "192.0.2.2", passing)),
+		"mixed":  slices.Concat(copies(1, "mixed", "a.test", warning), copies(1, "mixed", "a.test", passing), copies(1, "mixed", "a.test", warning)),
+		"member": copies(3, "member", "10.0.0.1", passing),
+		"self":   copies(2, "self", "self.service.consul", passing),
+	}}})
+	const queries = 1000
+	count := func(text string, matches func(*dns.Msg) bool) (n int) {
+		packet, _ := query(text).Pack()
+		for range queries {
+			if matches(&s.start(packet, netip.IPv6Loopback(), false).response) {
+				n++
+			}
+		}
+		return n
+	}
+	for text, rare := range map[string]string{
+		"A names.service.consul": "b.test.", "CNAME names.service.consul": "b.test.", "SRV names.service.consul": "b.test.", "A ips.service.consul": "192.0.2.2",
+	} {
+		// The bounds are 9 standard deviations from the mean.
+		if n := count(text, func(r *dns.Msg) bool { return strings.HasSuffix(r.Answer[0].String(), rare) }); n < 350 || n > 650 {
+			t.Errorf("%s: %d of %d answers start with %s, want half", text, n, queries, rare)
+		}
+	}
+	for text, want := range map[string]string{
+		"A ips.service.consul":      "NOERROR; 192.0.2.1, 192.0.2.2",
+		"SRV mixed.service.consul":  "NOERROR; 1 5 5432 a.test.",
+		"SRV member.service.consul": "NOERROR; 1 5 5432 n1.node.dc1.consul.; 10.0.0.1",
+		"A self.service.consul":     "NOERROR; 10.0.0.1, 10.0.0.2", // each instance stands for its own node
+	} {
+		if n := count(text, func(r *dns.Msg) bool { return summary(r) == want }); n != queries {
+			t.Errorf("%s: only %d of %d answers are %s", text, n, queries, want)
+		}
+	}
+}
+
+func TestOnlyPassing(t *testing.T) {
+	catalog := testCatalog()
+	catalog.instances["slow"] = copies(1, "slow", "10.0.0.8", client.CheckWarning)
+	expect(t, serve(t, Options{Catalog: catalog, OnlyPassing: true}), map[string]string{
+		"A web.service.consul":   "NOERROR; 10.0.0.1",
+		"A alias.service.consul": "NOERROR; 10.0.0.1, Web.service.consul.",
+		"SRV _web._tcp.consul":   "NOERROR; 1 5 80 n1.node.dc1.consul., 1 5 81 n1.node.dc1.consul.; 10.0.0.1",
+		"A slow.service.consul":  "NXDOMAIN; SOA",
+		"A down.service.consul":  "NXDOMAIN; SOA",
+	})
+}
+
 func TestNamesWithChildrenExist(t *testing.T) {
 	expect(t, serve(t, Options{Node: "n1"}), map[string]string{
 		"NS consul":                 "NOERROR; n1.node.dc1.consul.; 10.0.0.1",

@@ -39,6 +39,7 @@ type zone struct {
 	ttl          uint32
 	shortNames   bool
 	maxAddresses int
+	onlyPassing  bool
 	aliased      func(name string, from netip.Addr) []client.ServiceInstance // may be nil
 	forwardFirst func(name string, from netip.Addr) bool                     // may be nil
 	exclusive    func(name string, from netip.Addr) bool                     // may be nil
@@ -49,6 +50,7 @@ func newZone(o Options) (zone, error) {
 	z := zone{
 		catalog: o.Catalog, node: o.Node, shortNames: o.ShortNames, maxAddresses: o.MaxAddresses, aliased: o.Aliases, forwardFirst: o.ForwardFirst, exclusive: o.Exclusive,
 		forwardOnly: o.ForwardOnly,
+		onlyPassing: o.OnlyPassing,
 		ttl:         uint32(o.TTL / time.Second),
 		domain:      dns.CanonicalName(strings.TrimPrefix(cmp.Or(o.Domain, DefaultDomain), ".")),
 		datacenter:  strings.ToLower(cmp.Or(o.Datacenter, DefaultDatacenter)),
@@ -253,7 +255,8 @@ func (b *builder) service(name string) (exists bool, err error) {
 	}
 	var tagsBelow bool
 	exists = b.addInstances(instances, func(i *client.ServiceInstance) bool {
-		return i.Status != client.CheckCritical && (tag == "" || slices.ContainsFunc(i.Service.Tags, func(t string) bool {
+		healthy := i.Status != client.CheckCritical && (!b.onlyPassing || i.Status == client.CheckPassing)
+		return healthy && (tag == "" || slices.ContainsFunc(i.Service.Tags, func(t string) bool {
 			before, ok := strings.CutSuffix(strings.ToLower(t), tag)
 			tagsBelow = tagsBelow || ok && strings.HasSuffix(before, ".")
 			return ok && before == ""
