@@ -135,7 +135,7 @@ func unsupportedRoute(path string) error {
 		{"/v1/agent/metrics", "scrape /metrics on the agent's --http address"},
 		{"/v1/catalog/connect", noMesh},
 		{"/v1/catalog/deregister", "use /v1/agent/service/deregister/ID at the agent where the service is registered"},
-		{"/v1/catalog/register", "register the service at any agent with /v1/agent/service/register, and set its Address"},
+		{"/v1/catalog/register", "register the service at two or three agents with /v1/agent/service/register, and set its Address; see docs/discovery.md#external-services"},
 		{"/v1/config", noMesh},
 		{"/v1/connect", noMesh},
 		{"/v1/event", "write a key, and watch it with a blocking query"},
