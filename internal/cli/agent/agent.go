@@ -117,7 +117,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := cmp.Or(s.validate(o.DefaultDataDir)...); err != nil {
 		return nil, err
 	}
-	for _, warning := range exposedSecrets(c.path, s) {
+	for _, warning := range append(exposedSecrets(c.path, s), s.joinWarnings()...) {
 		log.Warn(warning)
 	}
 	memory, err := parseMaxMemory(s.MaxMemory)

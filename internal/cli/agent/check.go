@@ -20,7 +20,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 		errs = append(errs, err)
 	}
 	errs = append(errs, s.validate(o.DefaultDataDir)...)
-	warnings = exposedSecrets(configPath, s)
+	warnings = append(exposedSecrets(configPath, s), s.joinWarnings()...)
 	if fromFiles, err := s.readServiceFiles(atStart); err != nil {
 		errs = append(errs, err)
 	} else {
@@ -44,9 +44,6 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 
 	// Remove the invalid settings that validate has already reported, so that
 	// node.Check does not report them again.
-	if s.needsAutoJoin() {
-		s.Join = nil
-	}
 	s.Join = slices.DeleteFunc(slices.Clone(s.Join), isBareToken)
 	if s.DataDir == "" || !slices.Contains([]string{"async", "fsync"}, s.Durability) {
 		s.Durability = "memory"

@@ -183,9 +183,6 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	if slices.ContainsFunc(s.Join, isBareToken) {
 		add(usererr.Usagef("--join: the join token needs the address of a node; use TOKEN@HOST, as printed by 'meshkv join-token'"))
 	}
-	if s.needsAutoJoin() { // the entry may contain cloud credentials, so the error does not quote it
-		add(usererr.Usagef("--join: meshkv does not support Consul's cloud auto-join (provider=...); list the addresses of some nodes, or a DNS name that resolves to them"))
-	}
 	_, err := parseMaxMemory(s.MaxMemory)
 	add(err)
 	add(s.checkDatacenter())
@@ -219,12 +216,13 @@ func isBareToken(join string) bool {
 	return !strings.Contains(join, "@") && (strings.HasPrefix(join, "mkvs_") || strings.HasPrefix(join, "mkvj_"))
 }
 
-// needsAutoJoin reports whether --join has a query for Consul's cloud auto-join, such as
-// "provider=aws tag_key=role", and no address through which the node could join instead.
-// A comma splits such a query into several entries.
-func (s *Settings) needsAutoJoin() bool {
-	return slices.ContainsFunc(s.Join, func(join string) bool { return strings.Contains(join, "provider=") }) &&
-		!slices.ContainsFunc(s.Join, func(join string) bool { return !strings.Contains(join, "=") })
+// joinWarnings returns a warning if --join has a query for Consul's cloud auto-join, such as "provider=aws tag_key=role".
+// The query may contain credentials, so the warning does not quote it.
+func (s *Settings) joinWarnings() []string {
+	if !slices.ContainsFunc(s.Join, func(join string) bool { return strings.Contains(join, "provider=") }) {
+		return nil
+	}
+	return []string{"--join: meshkv does not support Consul's cloud auto-join (provider=...); list the addresses of some nodes, or a DNS name that resolves to them"}
 }
 
 // shutdownTimeouts divides ShutdownTimeout between the endpoints, which

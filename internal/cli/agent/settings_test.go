@@ -42,22 +42,12 @@ func TestSettingsForOlderClients(t *testing.T) {
 
 func TestCloudAutoJoin(t *testing.T) {
 	const aws = "provider=aws tag_key=role secret_access_key=hunter2"
-	for join, rejected := range map[string]bool{
-		aws: true, "mkvj_abc@" + aws: true, "provider=k8s label_selector=app=consul,component=server": true,
-		aws + ",127.0.0.1": false, "provider.test": false,
-	} {
-		s := DefaultSettings()
-		s.Join = strings.Split(join, ",")
-		if errs := s.validate("data"); (len(errs) > 0) != rejected {
-			t.Fatalf("%s: got %v, want rejected = %v", join, errs, rejected)
-		}
-	}
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		o, _ := virtualOptions(c)
 		o.Settings.Join = []string{aws}
-		_, errs := Check(t.Context(), o, "")
-		if len(errs) != 1 || !strings.Contains(errs[0].Error(), "cloud auto-join") || strings.Contains(errs[0].Error(), "hunter2") {
-			t.Errorf("got %v, want one error that names cloud auto-join, without the secret", errs)
+		warnings, _ := Check(t.Context(), o, "")
+		if len(warnings) != 1 || !strings.Contains(warnings[0], "cloud auto-join") || strings.Contains(warnings[0], "hunter2") {
+			t.Errorf("got %q, want one warning that names cloud auto-join, without the secret", warnings)
 		}
 	})
 }
