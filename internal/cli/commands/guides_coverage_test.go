@@ -52,7 +52,7 @@ var blockRunners = map[string][]string{
 func TestEveryBlockIsRun(t *testing.T) {
 	fence := regexp.MustCompile("(?m)^ *```(\\w+)$")
 	found := make(map[string]int)
-	for _, page := range []string{"README.md", "docs/install.md", "docs/tutorial.md"} {
+	for _, page := range []string{"README.md", "docs/from-consul.md", "docs/install.md", "docs/tutorial.md"} {
 		for _, section := range strings.Split("\n"+manual.Read(t, filepath.Join(checkoutRoot, page)), "\n## ") {
 			heading, _, _ := strings.Cut(section, "\n")
 			for _, m := range fence.FindAllStringSubmatch(section, -1) {
