@@ -25,6 +25,11 @@ type AccessChange struct {
 	// replaced, which must still be valid. Valid is then the remaining lifetime of that
 	// token. Undo cannot be combined with Token. Servers before version 0.5 reject it.
 	Undo bool `json:"undo,omitempty"`
+	// Secret is like Token, but supplies the text of the new access token, such as an existing
+	// Consul ACL token. It must be a random UUID, or 32 to 512 random characters, and no other
+	// client may have it. The reply does not contain it. If it already is the client's newest
+	// token, that token stays, along with any expiry. Every member must run version 0.6 or later.
+	Secret string `json:"secret,omitempty"`
 }
 
 // Access lists the permissions of one client of a secured cluster.

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -57,7 +58,13 @@ type DialOptions struct {
 	// token itself is never sent: the client authenticates over TLS with a key derived
 	// from it, and accepts any node of the token's cluster at any address. Unix sockets
 	// and unsecured nodes need no token.
+	//
+	// It may also be a supplied secret (see [AccessChange.Secret]). That does not identify
+	// the cluster, so the client verifies each node against RootCAs and the host in its address.
 	AccessToken string
+	// RootCAs holds the cluster's CA certificate, which "meshkv ca show" prints. It is used
+	// only if AccessToken is a supplied secret. Default: the system's CAs.
+	RootCAs *x509.CertPool
 	// Member, if set, makes the dialed node relay each read over the mesh to the named
 	// member, which answers from its own state. Calls other than reads fail with
 	// ErrBadRequest, as do all calls if the dialed node is too old to relay.
@@ -168,7 +175,7 @@ func Dial(ctx context.Context, addr string, o *DialOptions) (*Client, error) {
 		return nil, err
 	}
 	opts := o.withDefaults()
-	config, err := tlsConfig(opts.AccessToken)
+	config, err := tlsConfig(opts.AccessToken, opts.RootCAs)
 	if err != nil {
 		return nil, err
 	}

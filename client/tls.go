@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -21,11 +22,14 @@ const alpn = "http/1.1"
 // tlsConfig returns the TLS configuration for an access token, or nil if text is empty.
 // The client authenticates with a key derived from the token, and never sends the token
 // itself.
-func tlsConfig(text string) (*tls.Config, error) {
+func tlsConfig(text string, roots *x509.CertPool) (*tls.Config, error) {
 	if text == "" {
 		return nil, nil
 	}
 	text = strings.TrimSpace(text)
+	if t, err := trust.SuppliedAccessToken(text); err == nil {
+		return t.DialVerified(roots, time.Now, alpn)
+	}
 	t, err := trust.ParseAccessToken(text)
 	if err != nil {
 		if _, joins := trust.ParseJoinToken(text); joins == nil {
@@ -39,12 +43,26 @@ func tlsConfig(text string) (*tls.Config, error) {
 // handshake performs the TLS handshake on nc, and closes nc if it fails. The error
 // matches ErrDenied if the node does not belong to the access token's cluster.
 func handshake(ctx context.Context, nc net.Conn, config *tls.Config, addr string) (net.Conn, error) {
+	if config.ServerName == "" { // a supplied secret
+		config = config.Clone()
+		config.ServerName = hostOf(addr)
+		if host, _, err := net.SplitHostPort(config.ServerName); err == nil {
+			config.ServerName = host
+		}
+	}
 	secured := nowait.Client(nc, config).Conn
 	err := secured.HandshakeContext(ctx)
 	if err == nil {
 		return secured, nil
 	}
 	nc.Close()
+	if errors.As(err, new(x509.HostnameError)) {
+		return nil, fmt.Errorf("connect to %s: %w: %w; with a supplied secret as the access token, use a name or address from the node's certificate", addr, ErrDenied, err)
+	}
+	if errors.As(err, new(*tls.CertificateVerificationError)) {
+		return nil, fmt.Errorf("connect to %s: %w: %w; the access token does not start with mkvt_, so it does not identify the cluster: "+
+			"set DialOptions.RootCAs to the certificate that 'meshkv ca show' prints on a node", addr, ErrDenied, err)
+	}
 	err = trust.Refusal(err)
 	var plain tls.RecordHeaderError
 	switch {

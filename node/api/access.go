@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/features"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
@@ -47,7 +48,7 @@ func (s *service) administer(ctx context.Context, c *client.Call) (r client.Repl
 	case client.OpClients:
 		r.Document = clients(v)
 	case client.OpChangeAccess:
-		if err = cmp.Or(s.checkLifetime(c.Access.Valid), s.checkServiceGrants(c.Access)); err == nil {
+		if err = cmp.Or(s.checkLifetime(c.Access.Valid), s.checkServiceGrants(c.Access), s.checkSecret(c.Key, c.Access.Secret)); err == nil {
 			r.Document, err = changeAccess(v, c.Key, *c.Access)
 		}
 	case client.OpRemoveClient:
@@ -96,6 +97,25 @@ func (s *service) checkLifetime(valid time.Duration) error {
 		return nil
 	}
 	return s.opts.CheckClock()
+}
+
+// checkSecret rejects a weak secret for the named client, and any secret while some member
+// would deny the requests that carry it. An empty secret means that none was supplied.
+func (s *service) checkSecret(name, secret string) error {
+	if secret == "" {
+		return nil
+	}
+	if err := trust.CheckSecret(secret, s.opts.Security.Now()); err != nil {
+		return fmt.Errorf("%w: %w; supply a random UUID, or the output of \"openssl rand -hex 32\"", client.ErrBadRequest, err)
+	}
+	if name == secret {
+		return fmt.Errorf("%w: the secret is also the client's name, which is public; choose another name", client.ErrBadRequest)
+	}
+	if s.opts.ProtocolVersion() < protocol.SuppliedSecrets {
+		return fmt.Errorf("%w: a supplied secret requires meshkv %s on every member; upgrade the members that 'meshkv status' lists as older",
+			client.ErrNotUpgraded, protocol.Version(protocol.SuppliedSecrets))
+	}
+	return nil
 }
 
 // authoritySteps are the valid values of Key in client.OpRotateAuthority.
@@ -154,6 +174,7 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 			grants = append(grants, g)
 		}
 	}
+	change.Token = change.Token || change.Secret != ""
 	if name == localClient && change.Token {
 		return client.Access{}, fmt.Errorf("%w: the client name %s is reserved for callers without an access token, so none can be issued for it; grant it permissions without requesting one, or choose another name", client.ErrBadRequest, name)
 	}
@@ -164,9 +185,11 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 		return client.Access{}, fmt.Errorf("%w: a token lifetime was given, but no new access token was requested; request a token, or omit the lifetime", client.ErrBadRequest)
 	}
 	var token string
+	var unchanged *trust.Statement
 	signed, err := v.Change(func(s *trust.Store, a *trust.Authority) (*trust.Record, error) {
 		now := v.Now()
-		record := s.ClientFor(a, name)
+		before := s.ClientFor(a, name)
+		record := before
 		if change.Undo {
 			if err := withdrawNewestToken(&record, change.Valid, now); err != nil {
 				return nil, err
@@ -187,36 +210,76 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 			return cmp.Or(cmp.Compare(a.Right, b.Right), cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Prefix, b.Prefix))
 		})
 		record.Grants = slices.Compact(record.Grants)
-		if change.Token {
-			grace := uint64(now.Add(replacedTokenGrace).Unix())
-			for i := range record.Credentials {
-				if c := &record.Credentials[i]; c.Until == 0 || c.Until > grace {
-					c.Until = grace
-				}
-			}
+		var err error
+		if change.Secret != "" {
+			err = addSuppliedToken(s, &record, change, now)
+		} else if change.Token {
 			issued := trust.NewAccessToken(a.Hash)
-			cert, err := issued.Certificate()
-			if err != nil {
-				return nil, err
-			}
-			credential := trust.Credential{Secret: issued.Secret(), Key: trust.KeyOf(cert.Leaf)}
-			if change.Valid > 0 {
-				credential.Until = uint64(now.Add(change.Valid).Unix())
-			}
-			record.Credentials = append(record.Credentials[max(0, len(record.Credentials)-maxTokensPerClient+1):], credential)
-			token = issued.Text()
+			token, err = issued.Text(), addToken(&record, issued, change.Valid, now)
+		}
+		if err != nil {
+			return nil, err
 		}
 		if len(record.Grants) == 0 {
 			return nil, fmt.Errorf("%w: client %s has no permissions yet; grant some with --read, --write or --admin", client.ErrBadRequest, name)
 		}
+		if change.Secret != "" && slices.Equal(record.Grants, before.Grants) && slices.Equal(record.Credentials, before.Credentials) {
+			unchanged = &before
+			return nil, errUnchanged
+		}
 		return s.Change(a, record, now)
 	})
-	if err != nil {
+	if errors.Is(err, errUnchanged) {
+		return accessOf(unchanged, v.Now()), nil
+	} else if err != nil {
 		return client.Access{}, err
 	}
 	access := accessOf(&signed.Statement, v.Now())
 	access.Token = token
 	return access, nil
+}
+
+// errUnchanged ends a repeated change without a new record, which would close the client's connections.
+var errUnchanged = errors.New("the client is unchanged")
+
+// addToken makes token the newest credential of record, and starts the grace period of the others.
+func addToken(record *trust.Statement, token trust.AccessToken, valid time.Duration, now time.Time) error {
+	cert, err := token.Certificate()
+	if err != nil {
+		return err
+	}
+	grace := uint64(now.Add(replacedTokenGrace).Unix())
+	for i := range record.Credentials {
+		if c := &record.Credentials[i]; c.Until == 0 || c.Until > grace {
+			c.Until = grace
+		}
+	}
+	credential := trust.Credential{Secret: token.Secret(), Key: trust.KeyOf(cert.Leaf)}
+	if valid > 0 {
+		credential.Until = uint64(now.Add(valid).Unix())
+	}
+	record.Credentials = append(record.Credentials[max(0, len(record.Credentials)-maxTokensPerClient+1):], credential)
+	return nil
+}
+
+// addSuppliedToken is like addToken for change.Secret. If that already is the newest credential,
+// it only sets an expiry that the credential lacks.
+func addSuppliedToken(s *trust.Store, record *trust.Statement, change client.AccessChange, now time.Time) error {
+	token, err := trust.SuppliedAccessToken(change.Secret)
+	if err != nil {
+		return err
+	}
+	if owner, ok := s.ClientWith(token.Secret(), now); ok && owner.Name != record.Name {
+		return fmt.Errorf("%w: client %s already has this secret; supply another one, or first run \"meshkv token rm %[2]s\"", client.ErrConflict, owner.Name)
+	}
+	same := func(c trust.Credential) bool { return c.Secret == token.Secret() }
+	if before, _ := s.Client(record.Name); len(before.Credentials) > 0 && same(before.Credentials[len(before.Credentials)-1]) {
+		if i := slices.IndexFunc(record.Credentials, same); i >= 0 && (record.Credentials[i].Until != 0 || change.Valid == 0) {
+			return nil
+		}
+	}
+	record.Credentials = slices.DeleteFunc(record.Credentials, same)
+	return addToken(record, token, change.Valid, now)
 }
 
 // withdrawNewestToken removes the last credential of record, and makes the one before it

@@ -43,6 +43,7 @@ func auditDetail(c *client.Call) string {
 		add(len(a.Admin) > 0, "admin=%s", strings.Join(a.Admin, ","))
 		add(a.Only, "only")
 		add(a.Token, "token")
+		add(a.Secret != "", "supplied-secret")
 		add(a.Undo, "undo")
 		add(a.Valid > 0, "valid=%v", a.Valid)
 	}

@@ -32,6 +32,8 @@ func (s *service) principalFor(v Visit) *principal {
 		who.via = viaToken
 		if token, err := trust.ParseAccessToken(v.Token); err == nil {
 			who.credential = token.Secret()
+		} else if token, err := trust.SuppliedAccessToken(v.Token); err == nil {
+			who.credential = token.Secret()
 		}
 	case v.Local != nil && v.Local.Network() == "unix":
 		who.via, who.addr = viaSocket, "" // a Unix socket peer has no address

@@ -58,6 +58,7 @@ var noStrongKeyspace = regexp.MustCompile(`(\S+): create it with mode strong$`)
 // rewordings replaces the parts of a message that are meant for Go programmers, or repeat its class.
 var rewordings = strings.NewReplacer(
 	": mesh: unknown member", ": unknown member",
+	"set DialOptions.RootCAs to the certificate", "set --ca-file or MESHKV_CA_FILE to a file with the certificate",
 	"(Strong.Txn or POST /v1/txn)", "('meshkv txn'), or an eventual keyspace",
 	"nothing suitable is free: nothing suitable is free in the pool", "nothing suitable is free in the pool",
 )

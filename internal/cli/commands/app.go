@@ -3,6 +3,7 @@ package commands
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -44,9 +45,11 @@ type app struct {
 
 	service packaged.Service // this machine's packaged service, which need not be installed
 
-	accessToken string        // credential for a secured cluster; empty if there is none
-	tokenFile   string        // --token-file
-	timeout     time.Duration // --timeout
+	accessToken string         // credential for a secured cluster; empty if there is none
+	tokenFile   string         // --token-file
+	caFile      string         // --ca-file
+	rootCAs     *x509.CertPool // the contents of caFile; nil selects the system's CAs
+	timeout     time.Duration  // --timeout
 
 	after     string       // --after: a consistency token
 	showToken bool         // --show-token
@@ -152,7 +155,14 @@ func (a *app) rootCommand() *cobra.Command {
 		if wrong != nil && strings.Contains(wrong.GetFlag().Value.Type(), "int") {
 			return usererr.Usagef("--%s %q is not an integer, or is out of range", wrong.GetFlag().Name, display.Printable(wrong.GetValue()))
 		}
-		return usererr.Usagef("%v; %s'%s --help' lists the flags", err, flagHint(cmd, err), cmd.CommandPath())
+		text := err.Error()
+		if unknown := (*pflag.NotExistError)(nil); errors.As(err, &unknown) {
+			typed, _, _ := strings.Cut(unknown.GetSpecifiedShortnames(), "=")
+			if typed != unknown.GetSpecifiedShortnames() { // omit the value, which is a secret in Consul's -token=SECRET
+				text = "unknown flag: -" + typed
+			}
+		}
+		return usererr.Usagef("%s; %s'%s --help' lists the flags", text, flagHint(cmd, err), cmd.CommandPath())
 	})
 	root.PersistentFlags().StringVarP(&a.output, "output", "o", formatTable, "output format: table, json or raw")
 	a.addCommands(root)
@@ -163,6 +173,7 @@ func (a *app) rootCommand() *cobra.Command {
 func (a *app) clientFlags(cmd *cobra.Command) *cobra.Command {
 	cmd.Flags().StringVar(&a.addr, "addr", defaultAPIAddr, "API address of the node to talk to, or a comma-separated list to try in order. If unset, the node on this machine is used, through its Unix socket if it is secured")
 	cmd.Flags().StringVar(&a.tokenFile, "token-file", "", "file with an access token, for secured clusters (or set MESHKV_ACCESS_TOKEN to the token itself)")
+	cmd.Flags().StringVar(&a.caFile, "ca-file", "", "file with the cluster's CA certificate; used only with an access token from 'meshkv token --secret-file'")
 	cmd.Flags().Duration("timeout", 10*time.Second, "give up after this long; 0 never gives up")
 	return cmd
 }

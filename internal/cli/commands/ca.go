@@ -103,6 +103,9 @@ func localCACerts(dir string) ([]*x509.Certificate, error) {
 // remoteCACerts returns the certificate in the node's TLS chain that matches the CA
 // hash in the access token.
 func (a *app) remoteCACerts(ctx context.Context) (certs []*x509.Certificate, err error) {
+	if _, err := trust.SuppliedAccessToken(a.accessToken); err == nil {
+		return nil, usererr.Usagef("ca show: cannot verify the node, because the access token does not start with mkvt_; run 'sudo meshkv ca show' on a node, without an access token")
+	}
 	token, err := trust.ParseAccessToken(a.accessToken)
 	if err != nil {
 		return nil, usererr.Usagef("access token: %v", err)

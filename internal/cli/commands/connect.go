@@ -12,7 +12,7 @@ import (
 
 // dialer returns a Dialer for the command's --addr, access token and --timeout.
 func (a *app) dialer() *remote.Dialer {
-	return &remote.Dialer{Addr: a.addr, AccessToken: a.accessToken, Timeout: a.timeout, Dial: a.dial, Advise: a.startAdvice}
+	return &remote.Dialer{Addr: a.addr, AccessToken: a.accessToken, RootCAs: a.rootCAs, Timeout: a.timeout, Dial: a.dial, Advise: a.startAdvice}
 }
 
 // startAdvice says what to do if the target node does not answer.

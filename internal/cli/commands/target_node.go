@@ -3,6 +3,7 @@ package commands
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"io/fs"
 	"net"
@@ -19,6 +20,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/trust"
 )
 
 const (
@@ -47,6 +49,9 @@ func defaultDataDir() string {
 // argument addrSet is true if the user passed --addr or MESHKV_ADDR.
 func (a *app) resolveAddr(addrSet bool) error {
 	if err := a.readAccessToken(); err != nil {
+		return err
+	}
+	if err := a.readCAFile(); err != nil {
 		return err
 	}
 	switch {
@@ -152,11 +157,35 @@ func (a *app) readAccessToken() error {
 	if errors.As(err, &path) {
 		err = path.Err
 	}
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) && looksLikeSecret(a.tokenFile) {
+		return usererr.Usagef("--token-file: no such file; it takes the path of a file with the token, and %s an access token itself", accessTokenEnv)
+	} else if err != nil {
 		return usererr.Usagef("--token-file %s: %v", a.tokenFile, err)
 	}
 	if a.accessToken = strings.TrimSpace(string(text)); a.accessToken == "" {
 		return usererr.Usagef("--token-file %s: the file is empty; it should contain an access token (mkvt_...)", a.tokenFile)
+	}
+	return nil
+}
+
+// looksLikeSecret reports whether an argument may be a supplied secret, which errors must not quote.
+func looksLikeSecret(arg string) bool {
+	_, err := trust.SuppliedAccessToken(arg)
+	return err == nil && !strings.ContainsAny(arg, `/\.`)
+}
+
+// readCAFile loads --ca-file, if the access token is a supplied secret.
+func (a *app) readCAFile() error {
+	if _, err := trust.SuppliedAccessToken(a.accessToken); err != nil || a.caFile == "" {
+		return nil
+	}
+	text, err := textfile.ReadFile(a.caFile)
+	if err != nil {
+		return usererr.Usagef("--ca-file: %v", err)
+	}
+	a.rootCAs = x509.NewCertPool()
+	if !a.rootCAs.AppendCertsFromPEM(text) {
+		return usererr.Usagef("--ca-file %s: the file has no certificate; 'meshkv ca show' on a node prints the cluster's", a.caFile)
 	}
 	return nil
 }

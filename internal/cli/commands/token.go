@@ -2,7 +2,10 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
@@ -51,21 +55,28 @@ const tokenForms = "'meshkv token' lists the clients, 'meshkv token NAME --read 
 
 func (a *app) tokenCommand() *cobra.Command {
 	var change client.AccessChange
+	var secretFile string
 	cmd := &cobra.Command{
-		Use:   "token [NAME] [--read KS[/PREFIX]] [--write KS[/PREFIX]] [--admin KS] [--valid D] [--undo]",
+		Use:   "token [NAME] [--read KS[/PREFIX]] [--write KS[/PREFIX]] [--admin KS] [--valid D] [--secret-file FILE] [--undo]",
 		Short: "Create an access token for a client, or list the clients",
 		Long: "Without NAME, list the clients of a secured cluster and their permissions. With a new NAME and\n" +
 			"permissions, create the client and print its access token, which is shown only once. For an existing client, permissions are added,\n" +
 			"or replaced with --only; without permissions, it gets a new access token and the old one stays valid for one more hour.\n" +
 			"Within that hour, --undo withdraws the new token and keeps the old one.\n" +
 			"With --valid, a new access token is issued even if permissions are given, and expires after that time.\n" +
+			"With --secret-file, the access token is the secret in that file, such as a Consul ACL token, and is not printed. It must be a\n" +
+			"random UUID, or at least 32 random characters. Repeating the command with the same secret changes nothing.\n" +
 			"The client 'local' represents applications on the nodes' own machines that present no access token.\n" +
 			"A keyspace may end in *, and * alone matches all. Run it on a server, through its socket or as a client with --admin '*'.",
 		Example: "  meshkv token web --read endpoints --write endpoints/web/\n" +
+			"  meshkv token web --read config --secret-file web.token\n" +
 			"  meshkv token local --read '*'\n  meshkv token rm web",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return nil
+			}
+			if slices.ContainsFunc(args[1:], looksLikeSecret) {
+				return usererr.Usagef("unexpected argument; to supply a secret, put it in a file and pass --secret-file FILE")
 			}
 			if len(args) > 1 && notes.LooksLikeCommand(args[0]) {
 				return usererr.Usagef("unknown command %q; %s", args[0], tokenForms)
@@ -75,10 +86,19 @@ func (a *app) tokenCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			given := len(change.Read) + len(change.Write) + len(change.Admin)
 			if len(args) == 0 {
-				if given > 0 || change.Only || change.Valid != 0 || change.Undo {
+				if given > 0 || change.Only || change.Valid != 0 || change.Undo || secretFile != "" {
 					return usererr.Usagef("NAME is missing: name the client that gets these permissions; usage: %s", cmd.UseLine())
 				}
 				return a.withAdministrator(cmd.Context(), a.listClients)
+			}
+			if cmd.Flags().Changed("secret-file") {
+				var err error
+				if change.Secret, err = a.readSecret(secretFile); err != nil {
+					return err
+				}
+				if change.Secret == args[0] {
+					return usererr.Usagef("NAME is the secret itself, but names are public; choose a name such as web")
+				}
 			}
 			return a.withAdministrator(cmd.Context(), func(ctx context.Context, c administrator) error {
 				return a.changeClient(ctx, c, args[0], change)
@@ -91,7 +111,8 @@ func (a *app) tokenCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&change.Only, "only", false, "replace the client's permissions with the given ones, instead of adding to them")
 	cmd.Flags().DurationVar(&change.Valid, "valid", 0, "issue an access token that expires after this long, such as 720h (default: it does not expire)")
 	cmd.Flags().BoolVar(&change.Undo, "undo", false, "withdraw the client's newest access token, and keep the one that it replaced; --valid then applies to that token")
-	disableEnv(cmd, "undo")
+	cmd.Flags().StringVar(&secretFile, "secret-file", "", "file with the secret to use as the access token, instead of a generated one; - reads stdin")
+	disableEnv(cmd, "undo", "secret-file")
 	remove := &cobra.Command{
 		Use:     "rm NAME",
 		Short:   "Remove a client and invalidate its access tokens",
@@ -112,6 +133,39 @@ func (a *app) tokenCommand() *cobra.Command {
 	}
 	cmd.AddCommand(a.clientFlags(remove))
 	return a.clientFlags(cmd)
+}
+
+// readSecret returns the secret in a file, or in stdin if path is "-". Errors omit the path, in
+// case the user has passed the secret in its place.
+func (a *app) readSecret(path string) (string, error) {
+	const limit = 4096 // more than a server accepts
+	in := a.stdin
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return "", secretFileError(err)
+		}
+		defer f.Close()
+		in = f
+	}
+	text, err := textfile.Read(in, limit)
+	secret := strings.TrimSpace(string(text))
+	switch {
+	case err != nil:
+		return "", secretFileError(err)
+	case secret == "":
+		return "", secretFileError(errors.New("the input is empty"))
+	case len(text) > limit:
+		return "", secretFileError(errors.New("the input is too long"))
+	}
+	return secret, nil
+}
+
+func secretFileError(err error) error {
+	if path := (*fs.PathError)(nil); errors.As(err, &path) {
+		err = path.Err
+	}
+	return usererr.Usagef("--secret-file: %v; pass the path of a file that contains only the secret, or - for stdin", err)
 }
 
 func (a *app) listClients(ctx context.Context, c administrator) error {
@@ -153,12 +207,15 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		return usererr.Usagef("unknown command %q; %s", name, tokenForms)
 	case !hasPermissions && (!known || name == localClient):
 		return usererr.Usagef("token %s: specify the client's permissions, such as --read KEYSPACE or --write KEYSPACE/PREFIX", display.Printable(name))
-	default:
+	case change.Secret == "":
 		change.Token = name != localClient && (!known || !hasPermissions) || change.Valid != 0
 	}
 	access, err := c.ChangeAccess(ctx, name, change)
 	if change.Undo && err != nil && strings.Contains(err.Error(), `unknown field "undo"`) {
 		err = fmt.Errorf("%w: the server runs version 0.4 or earlier, which has no --undo; use --addr to choose an upgraded one", client.ErrBadRequest)
+	}
+	if change.Secret != "" && err != nil && strings.Contains(err.Error(), `unknown field "secret"`) {
+		err = fmt.Errorf("%w: the server runs version 0.5 or earlier, which has no --secret-file; upgrade every member first", client.ErrNotUpgraded)
 	}
 	if err != nil {
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)

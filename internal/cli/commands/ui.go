@@ -138,16 +138,21 @@ func (a *app) httpClient(host string) (*http.Client, string, error) {
 	case a.accessToken == "":
 		return &http.Client{Transport: t}, "http://" + strings.TrimPrefix(host, "https://"), nil
 	}
+	var err error
+	t.TLSClientConfig, err = a.tlsConfig()
+	return &http.Client{Transport: t}, "https://" + strings.TrimPrefix(host, "https://"), err
+}
+
+// tlsConfig returns the configuration with which an HTTP client presents the access token.
+func (a *app) tlsConfig() (*tls.Config, error) {
+	if token, err := trust.SuppliedAccessToken(a.accessToken); err == nil {
+		return token.DialVerified(a.rootCAs, time.Now, "http/1.1")
+	}
 	token, err := trust.ParseAccessToken(a.accessToken)
 	if err != nil {
-		return nil, "", usererr.Usagef("the access token: %v", err)
+		return nil, usererr.Usagef("the access token: %v", err)
 	}
-	var config *tls.Config
-	if config, err = token.Dial(time.Now, "http/1.1"); err != nil {
-		return nil, "", err
-	}
-	t.TLSClientConfig = config
-	return &http.Client{Transport: t}, "https://" + strings.TrimPrefix(host, "https://"), nil
+	return token.Dial(time.Now, "http/1.1")
 }
 
 // requestJSON sends a request without a body, and decodes the JSON response into v.
@@ -164,6 +169,9 @@ func requestJSON(ctx context.Context, web *http.Client, method, target string, v
 		}
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
+		}
+		if errors.As(err, new(*tls.CertificateVerificationError)) {
+			return fmt.Errorf("%w: %w; set --ca-file to the output of 'meshkv ca show', and use a name or address from the node's certificate", client.ErrDenied, err)
 		}
 		return fmt.Errorf("%w: %w", client.ErrUnavailable, err)
 	}

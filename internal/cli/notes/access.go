@@ -28,6 +28,8 @@ func Access(before, after client.Access, change client.AccessChange, now time.Ti
 		notes = append(notes, withdrawn(after))
 	case after.Token != "" && before.Tokens > 0:
 		notes = append(notes, Replaced(before, now))
+	case change.Secret != "" && before.Tokens > 0 && (after.Tokens > before.Tokens || after.ReplacedExpires.After(before.ReplacedExpires)):
+		notes = append(notes, Replaced(before, now))
 	}
 	without := func(old, kept []string) []string {
 		return slices.DeleteFunc(slices.Clone(old), func(grant string) bool { return slices.Contains(kept, grant) })

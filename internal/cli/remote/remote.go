@@ -8,6 +8,7 @@ package remote
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -59,6 +60,8 @@ type Dialer struct {
 	Addr string
 	// AccessToken is the credential for a secured cluster, or empty.
 	AccessToken string
+	// RootCAs becomes the [client.DialOptions.RootCAs] of each connection. It may be nil.
+	RootCAs *x509.CertPool
 	// Timeout limits each call. Zero means no limit.
 	Timeout time.Duration
 	// Dial opens connections. Default: [client.Dial].
@@ -161,7 +164,7 @@ func (d *Dialer) dial(ctx context.Context, addrs string, o *client.DialOptions) 
 }
 
 func (d *Dialer) options() *client.DialOptions {
-	o := client.DialOptions{Timeout: d.Timeout, GiveUpAfter: WatchTimeout, AccessToken: d.AccessToken, Logger: d.Logger}
+	o := client.DialOptions{Timeout: d.Timeout, GiveUpAfter: WatchTimeout, AccessToken: d.AccessToken, RootCAs: d.RootCAs, Logger: d.Logger}
 	if o.Timeout <= 0 {
 		o.Timeout = NoTimeout // zero would select the client's default
 	}

@@ -58,6 +58,7 @@ const (
 	NetSurveys       = 7 // a host of the container network answers surveys, and supports internal networks
 	CounterRepairs   = 7 // replicas read the checkpoints and the reverted adds of a counter
 	RetainedSettings = 7 // a removal leaves the settings of a restorable keyspace in the registry
+	SuppliedSecrets  = 7 // a node accepts a supplied secret as a bearer token or password
 )
 
 // versions holds the first version that supports each level.
