@@ -221,6 +221,12 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)
 	}
 	a.note(notes.Access(before, access, change, time.Now())...)
+	// A script that runs again expects a token, and its redirection has already emptied the file.
+	repeated := a.output == formatTable && notes.Permissions(before) == notes.Permissions(access)
+	if (a.output == formatRaw || repeated) && !change.Token && !change.Undo && change.Secret == "" && name != localClient {
+		fmt.Fprintf(a.stderr, "warning: no access token was printed, because client %s already exists, and its token is shown only once. "+
+			"'meshkv token %[1]s' issues a new one. In a script that may run again, supply the token with --secret-file\n", display.Printable(name))
+	}
 	switch a.output {
 	case formatJSON:
 		return a.printJSON(access)

@@ -124,3 +124,17 @@ func TestUndoOfANewToken(t *testing.T) {
 		}
 	})
 }
+
+// A playbook that redirects the token to a file empties that file when it runs again.
+func TestRepeatedTokenCommandWarns(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin := "--addr=" + bed.startSecured("host-1").socket()
+		bed.must("token", "web", "--read", "config", admin)
+		for _, format := range []string{formatRaw, formatTable} {
+			wantResult(t, bed.meshkv("token", "web", "--read", "config", "-o", format, admin), codeOK, "no access token was printed", "--secret-file")
+			if r := bed.meshkv("token", "local", "--read", "config", "-o", format, admin); strings.Contains(r.stderr, "--secret-file") {
+				t.Errorf("the client local, which has no token: %+v", r)
+			}
+		}
+	})
+}
