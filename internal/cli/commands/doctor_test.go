@@ -146,3 +146,22 @@ func TestDoctorComparesEndpointSettings(t *testing.T) {
 			"dns-domain: consul (", "redis-strong: 2 (a1), none (", "etcd-max-txn-ops: 128 (")
 	})
 }
+
+func TestDoctorNotesThatDNSLacksPermission(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin := "--addr=" + bed.newAgent("s1").withFlags("--init", "--dns", "127.0.0.1:0").start().socket()
+		bed.must("wait", admin)
+		const fix = "meshkv token local --read _services"
+		wantResult(t, bed.meshkv("doctor", admin), codeOK, "note: ", fix)
+		bed.must("token", "local", "--read", "config", "--write", "_services", admin)
+		wantResult(t, bed.meshkv("doctor", admin), codeOK, fix)
+		for _, grant := range []string{"_services", "_services/web/", "*"} {
+			bed.must("token", "local", "--only", "--read", grant, admin)
+			wantResult(t, bed.meshkv("doctor", admin), codeOK, "all is well")
+		}
+
+		withoutDNS := "--addr=" + bed.startSecured("other").socket()
+		bed.must("wait", withoutDNS)
+		wantResult(t, bed.meshkv("doctor", withoutDNS), codeOK, "all is well")
+	})
+}

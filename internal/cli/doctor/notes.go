@@ -17,7 +17,7 @@ func Notes(e *Survey, problems []problem.Problem) []problem.Problem {
 	if !slices.ContainsFunc(problems, func(p problem.Problem) bool { return p.Code == problem.FewServers }) {
 		voters = e.checkVoterCounts()
 	}
-	return append(voters, e.checkSettings()...)
+	return slices.Concat(voters, e.checkSettings(), e.checkDNS())
 }
 
 // defaultVoters is the configured size of a group whose server is too old to report it.

@@ -64,7 +64,8 @@ type Survey struct {
 	// not fetched because the survey already had enough views.
 	SkippedViews int
 
-	servers int // members that are servers, including those that have left
+	servers   int  // members that are servers, including those that have left
+	dnsDenied bool // agents serve DNS, which may read no service
 
 	explained map[warning]bool // the node warnings whose root cause a rule has found
 	refused   map[string]bool  // the nodes whose clock is so wrong that they cannot connect to others
@@ -186,6 +187,7 @@ func collect(ctx context.Context, d *remote.Dialer, match func(client.Member) bo
 	}
 	if forDiagnosis {
 		e.dropVanished()
+		e.dnsDenied = len(e.dnsNodes()) > 0 && localLacksServices(ctx, c)
 	}
 	e.SkippedViews = max(int(wanted.Load())-(maxViews-1), 0)
 	return e, nil

@@ -71,6 +71,7 @@ const (
 	PlainMembers  Code = "plain_members"  // members have no certificate
 	PlainClients  Code = "plain_clients"  // remote clients have no access token
 	LocalClients  Code = "local_clients"  // local clients lack permissions that they use
+	DNSDenied     Code = "dns_denied"     // DNS lacks the permission to read any service
 )
 
 // Problems of the keyspace in Subject.
