@@ -148,6 +148,9 @@ func (a *app) rootCommand() *cobra.Command {
 		if args := cmd.Flags().Args(); cmd.HasSubCommands() && !talksToNode(cmd) && len(args) > 0 {
 			return unknownCommand(cmd, args) // for "meshkv serve --name a", report the unknown command, not the unknown flag
 		}
+		if misplaced := cmd.ValidateArgs(cmd.Flags().Args()); errors.As(misplaced, new(missingDashError)) {
+			return misplaced // in "meshkv lock KS/NAME ls -l", the flag belongs to ls
+		}
 		var wrong *pflag.InvalidValueError
 		if errors.As(err, &wrong) && wrong.GetFlag().Value.Type() == "duration" {
 			return usererr.Usagef("--%s %q is not a duration: %s", wrong.GetFlag().Name, display.Printable(wrong.GetValue()), advice.Duration(wrong.GetValue()))
@@ -238,6 +241,9 @@ func flagHint(cmd *cobra.Command, err error) string {
 	typed, _, _ := strings.Cut(cmp.Or(unknown.GetSpecifiedShortnames(), unknown.GetSpecifiedName()), "=")
 	if typed != "" && typed[0] >= '0' && typed[0] <= '9' {
 		return "put -- before an argument that starts with a dash; "
+	}
+	if cmd.CommandPath() == "meshkv get" && slices.Contains([]string{"recurse", "recursive", "prefix", "keys"}, typed) {
+		return "'meshkv ls KS/PREFIX' lists the keys under a prefix, with their values; "
 	}
 	if typed == formatJSON || typed == formatRaw {
 		return "did you mean -o " + typed + "? "

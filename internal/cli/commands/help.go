@@ -167,6 +167,7 @@ var commandSuggestions = map[string][]string{
 	"unlock": {"release", "locks release"}, "release": {"locks release"}, "break": {"release"},
 	"session": {"sessions ls"}, "lease": {"sessions ls"}, "leases": {"sessions ls"}, "election": {"elect"}, "leader": {"elect"},
 	"acl": {"token"}, "auth": {"token"}, "user": {"token"}, "role": {"token"}, "tls": {"ca"}, "keygen": {"init"},
+	"catalog": {"service ls"}, "catalog nodes": {"members"},
 }
 
 // unknownCommand returns the error for args, which name no subcommand of cmd.
@@ -174,6 +175,9 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 	hint := ""
 	if best := suggestCommand(cmd, args); best != "" {
 		hint = fmt.Sprintf("did you mean '%s %s'? ", cmd.CommandPath(), best)
+	}
+	if args[0] == "rollback" && !cmd.HasParent() {
+		hint = "did you mean 'meshkv keyspace rollback' for keys, or 'meshkv files rollback' for a push? "
 	}
 	list := cmd.CommandPath() + " --help"
 	if !cmd.HasParent() {

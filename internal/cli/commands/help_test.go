@@ -99,6 +99,31 @@ func TestGuessedCommands(t *testing.T) {
 	}
 }
 
+func TestHabitsFromConsul(t *testing.T) {
+	for typed, want := range map[string][]string{
+		"rollback config --to 5m":         {"'meshkv keyspace rollback'", "'meshkv files rollback'"},
+		"catalog":                         {"'meshkv service ls'"},
+		"catalog nodes":                   {"'meshkv members'"},
+		"get -recurse config/":            {"'meshkv ls KS/PREFIX'"},
+		"get config/ --recurse":           {"'meshkv ls KS/PREFIX'"},
+		"lock jobs/a ls -l":               {"meshkv lock jobs/a -- ls"},
+		"lock jobs/a ls":                  {"meshkv lock jobs/a -- ls"},
+		"lock jobs/a --shard":             {"--shared"},
+		"service register conf.d/web.hcl": {"--service-files"},
+		"leave host-2":                    {"run 'meshkv leave' on host-2", "'meshkv force-leave host-2'"},
+	} {
+		wantResult(t, meshkv(t, strings.Fields(typed)...), codeUsage, want...)
+	}
+}
+
+// A file name such as web.json is also a valid service name.
+func TestRegisteringAFileName(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		addr := "--addr=" + bed.newAgent("host-1").start().http
+		wantResult(t, bed.meshkv("service", "register", "web.json", addr), codeOK, "--service-files", "'meshkv service deregister web.json'")
+	})
+}
+
 func TestHelpFitsTheTerminal(t *testing.T) {
 	for _, cmd := range allCommands() {
 		for _, width := range []int{80, maxHelpWidth} {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -27,7 +28,13 @@ func (a *app) leaveCommand() *cobra.Command {
 			"eventual writes after 5 s, or the others fail to take its copy of a removed keyspace (5). With --force it then\n" +
 			"prints what is lost and leaves anyway.",
 		Example: "  meshkv leave",
-		Args:    exactArgs(),
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return nil
+			}
+			return usererr.Usagef("leave takes no node name, and removes the node that it talks to; to remove %s, run 'meshkv leave' on %[1]s, "+
+				"or pass its API address as --addr; if it has failed, run 'meshkv force-leave %[1]s'", display.Printable(args[0]))
+		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error { return a.leave(ctx, c, force) })
 		},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -118,13 +119,19 @@ func (a *app) lockCommand() *cobra.Command {
 	return a.holdFlags(cmd, &f)
 }
 
+// A missingDashError is the usage error for a command that does not follow --.
+type missingDashError struct{ error }
+
+func (e missingDashError) Unwrap() error { return e.error }
+
 // argsAndCommand requires the named arguments, optionally followed by -- and a command.
 func argsAndCommand(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		dash := cmd.ArgsLenAtDash()
 		if dash < 0 {
 			if len(args) > len(names) {
-				return usererr.Usagef("unexpected argument %q (put the command after --): usage: %s", args[len(names)], cmd.UseLine())
+				example := fmt.Sprintf("%s %s -- %s ...", cmd.CommandPath(), strings.Join(args[:len(names)], " "), args[len(names)])
+				return missingDashError{usererr.Usagef("unexpected argument %q (put the command after --): write '%s'", args[len(names)], display.Printable(example))}
 			}
 			dash = len(args)
 		} else if dash == len(args) {

@@ -131,6 +131,9 @@ func (a *app) serviceRunCommand() *cobra.Command {
 	return a.clientFlagsWithTimeout(cmd, dialTimeout, holdTimeoutUsage)
 }
 
+// serviceFileAdvice is for a user who passes a definition file, as to "consul services register".
+const serviceFileAdvice = "this command reads no file; to load Consul's service definitions, start 'meshkv agent' with --service-files FILE"
+
 func (a *app) serviceRegisterCommand() *cobra.Command {
 	var f serviceFlags
 	cmd := &cobra.Command{
@@ -141,11 +144,19 @@ func (a *app) serviceRegisterCommand() *cobra.Command {
 		Example: "  meshkv service register db --port 5432 --tag primary --check-tcp 127.0.0.1:5432",
 		Args:    exactArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := f.definition(cmd, args[0])
+			name := args[0]
+			isFile := strings.HasSuffix(name, ".json") || strings.HasSuffix(name, ".hcl")
+			if isFile && !services.PlainName(name) {
+				return usererr.Usagef("invalid service name %.140q: %s", name, serviceFileAdvice)
+			}
+			s, err := f.definition(cmd, name)
 			if err != nil {
 				return err
 			}
-			return a.registerService(cmd.Context(), s)
+			if err = a.registerService(cmd.Context(), s); err == nil && isFile {
+				a.note(fmt.Sprintf("registered a service named %s, which 'meshkv service deregister %s' removes: %s", name, cmp.Or(s.ID, name), serviceFileAdvice))
+			}
+			return err
 		},
 	}
 	f.add(cmd, "NAME")
