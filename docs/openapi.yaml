@@ -1773,6 +1773,7 @@ components:
         only: {type: boolean}
         token: {type: boolean}
         undo: {type: boolean}
+        secret: {type: string}
     ClientRemoved:
       type: object
       required: [removed]
