@@ -17,6 +17,9 @@ import (
 const (
 	// BridgedPrefix starts the ID of each check of the node that comes from a [Bridge].
 	BridgedPrefix = "_consul:"
+	// BridgeCheck and an instance's ID name the last check of each bridged instance, which is critical while the
+	// other results are outdated.
+	BridgeCheck = "_consul_bridge:"
 	// bridgedResultAge is how long after a change the result of a bridged check may still be from
 	// before it. Consul does not say when a check has run.
 	bridgedResultAge = 30 * time.Second
@@ -28,6 +31,17 @@ const (
 type BridgedService struct {
 	Service client.Service // without checks
 	Checks  []client.CheckResult
+	// Outdated, unless empty, says why the bridge cannot confirm Checks. The instance is then critical.
+	Outdated string
+}
+
+// results returns the checks of the instance's record.
+func (in *BridgedService) results() []client.CheckResult {
+	own := client.CheckResult{ID: BridgeCheck + in.Service.ID, Name: "Consul bridge", Status: client.CheckPassing}
+	if in.Outdated != "" {
+		own.Status, own.Output = client.CheckCritical, truncate(in.Outdated, maxPublishedOutput)
+	}
+	return append(slices.Clip(in.Checks), own)
 }
 
 // bridgeState is the part of a registry that a Bridge sets. registry.mu protects it.
@@ -99,7 +113,7 @@ func (r *registry) bridge(in BridgedService) error {
 		r.shadowed[id] = in
 		return nil
 	}
-	if slices.Equal(in.Checks, old.Checks) && reflect.DeepEqual(in.Service, old.Service) {
+	if (in.Outdated == "") == (old.Outdated == "") && slices.Equal(in.Checks, old.Checks) && reflect.DeepEqual(in.Service, old.Service) {
 		return nil
 	}
 	d, err := in.definition()
@@ -189,7 +203,7 @@ func (e *entry) takeOver(old *BridgedService, states map[string]checkState) {
 		if c.Type == client.CheckTypeMaintenance {
 			d := *e.definition
 			d.Maintenance, d.Reason, e.definition = true, c.Notes, &d
-		} else if checkStatus(c.Status) == nil {
+		} else if old.Outdated == "" && checkStatus(c.Status) == nil {
 			states[c.ID] = checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
 		}
 	}

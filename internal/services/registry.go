@@ -255,7 +255,7 @@ func (r *registry) recordOf(e *entry, latest bool) *record {
 		rec.Checks = append(rec.Checks, result)
 	}
 	if e.bridged != nil {
-		rec.Checks = append(rec.Checks, e.bridged.Checks...)
+		rec.Checks = append(rec.Checks, e.bridged.results()...)
 	} else if e.Service.ID == "" {
 		rec.Checks = append(rec.Checks, r.bridgedChecks...)
 	}

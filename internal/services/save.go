@@ -28,8 +28,8 @@ func (r *registry) save(id string, old, next *definition) error {
 	if !lags {
 		p.onDisk = old
 	}
-	// Only a hold's release changes entries without changeMu, and held entries are never
-	// stored. So this entry stays as it is while mu is unlocked.
+	// Only a hold's release and the bridge change entries without changeMu, and their entries
+	// are never stored. So what is stored for this ID stays as it is while mu is unlocked.
 	r.mu.Unlock()
 	err := r.store.save(p.onDisk, next)
 	if err == nil && old != nil && p.onDisk == nil {

@@ -45,7 +45,7 @@ func (a *Agent) startBridge(ctx context.Context, consul *consulclient.Client) {
 	if consul == nil {
 		return
 	}
-	follower := consulbridge.NewFollower(a.node, consul)
+	follower := consulbridge.NewFollower(a.node, consul, a.settings.Datacenter)
 	ctx, cancel := context.WithTimeout(ctx, firstReadTimeout)
 	defer cancel()
 	follower.Step(ctx)

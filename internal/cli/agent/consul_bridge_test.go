@@ -151,22 +151,34 @@ func TestBridgeWritesOnlyChanges(t *testing.T) {
 
 func TestBridgeCannotReadConsul(t *testing.T) {
 	for name, c := range map[string]struct {
-		fault   func(*fakeconsul.Agent)
-		problem string
+		fault             func(*fakeconsul.Agent)
+		problem           string
+		passing, critical time.Duration // bounds on the time until the instance is critical
 	}{
-		"stopped":       {(*fakeconsul.Agent).Close, "start the Consul agent"},
-		"unknown token": {func(a *fakeconsul.Agent) { a.SetACL(fakeconsul.DenyAll) }, "status 403"},
-		"hidden node":   {func(a *fakeconsul.Agent) { a.SetMaintenance("", true); a.SetACL(fakeconsul.NoNodes) }, `may not read the node "old-name"`},
+		"stopped":       {(*fakeconsul.Agent).Close, "start the Consul agent", 8 * time.Second, 12 * time.Second},
+		"hung":          {func(a *fakeconsul.Agent) { a.SetStall("") }, "start the Consul agent", 8 * time.Second, 15 * time.Second},
+		"no leader":     {func(a *fakeconsul.Agent) { a.SetStall("/services") }, "cannot read", 110 * time.Second, 140 * time.Second},
+		"unknown token": {func(a *fakeconsul.Agent) { a.SetACL(fakeconsul.DenyAll) }, "status 403", 8 * time.Second, 12 * time.Second},
+		"hidden node":   {func(a *fakeconsul.Agent) { a.SetACL(fakeconsul.NoNodes) }, `may not read the node "old-name"`, 8 * time.Second, 42 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runBridged(t, false, func(t *testing.T, h *bridgedHost) {
 				c.fault(h.consul)
-				h.expect(8*time.Second, "web-1=passing")
-				h.expect(map[bool]time.Duration{false: 4 * time.Second, true: 34 * time.Second}[name == "hidden node"], "web-1=passing", "web-1=critical")
+				h.expect(c.passing, "web-1=passing")
+				h.expect(c.critical-c.passing, "web-1=passing", "web-1=critical")
 				h.expectProblem(c.problem)
 			})
 		})
 	}
+}
+
+func TestBridgeReportsOtherDatacenter(t *testing.T) {
+	runBridged(t, false, func(t *testing.T, h *bridgedHost) {
+		h.stop()
+		h.options.Settings.Datacenter = "prod"
+		h.start()
+		h.expectProblem(`its Consul agent has "dc1"`)
+	})
 }
 
 func TestBridgeRecovers(t *testing.T) {
@@ -231,11 +243,16 @@ func TestBridgeExportsCopies(t *testing.T) {
 		}
 		h.consul.SetACL(fakeconsul.ReadOnly)
 		h.must(h.catalog().Register(t.Context(), client.Service{Name: "db"}, nil))
+		h.must(h.catalog().Register(t.Context(), client.Service{Name: "rds", Meta: map[string]string{"meshkv_export": "false"}}, nil))
 		expectCopy(3*time.Second, "")
 		h.expectProblem("write permission")
 		h.consul.SetACL(fakeconsul.AllowAll)
 		expectCopy(10*time.Second, "passing")
 		expectCopy(time.Minute, "passing")
+		if ids := h.consul.IDs("rds"); ids != nil {
+			t.Errorf("got the copies %v", ids)
+		}
+		h.must(h.catalog().Deregister(t.Context(), "rds"))
 		h.expect(time.Second, "db=passing web-1=passing")
 		if h.expectProblem(""); h.consul.Writes() > 8 || len(h.consul.IDs("web")) != 1 {
 			t.Errorf("got %d writes, and the instances %v", h.consul.Writes(), h.consul.IDs("web"))

@@ -52,7 +52,7 @@ func (a *app) compareConsulCommand() *cobra.Command {
 			"is printed with its cause, such as a host without meshkv or an external service, and the exit code is then 1.\n" +
 			"Notes name what still depends on Consul, including the locks that are held there. Consul needs a leader.\n\n" +
 			"With --prefix, the keys under it are compared too. meshkv must accept the Consul token for that.",
-		Example: "  meshkv compare-consul --consul-token-file /etc/meshkv-consul.token\n  meshkv compare-consul --prefix shop/ --endpoint 127.0.0.1:18500",
+		Example: "  meshkv compare-consul\n  meshkv compare-consul --prefix shop/ --endpoint 127.0.0.1:18500",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cmd.Flags().Changed("prefix") != (o.endpoint != "") {
@@ -83,20 +83,21 @@ func (a *app) compareConsul(ctx context.Context, o consulFlags) (r consulcompare
 		return r, err
 	}
 	defer consul.Close()
-	entries, err := consulcompare.ReadCatalog(ctx, consul)
+	theirs, err := consulcompare.ReadCatalog(ctx, consul)
 	if err != nil {
 		return r, fmt.Errorf("read the catalog at %s (--consul-addr): %w", consul.Addr(), err)
 	}
 	err = a.withServices(ctx, func(ctx context.Context, catalog client.ServiceCatalog) error {
 		all, err := catalog.Instances(ctx, nil)
-		r = consulcompare.Services(entries, all)
+		r = consulcompare.Services(theirs, all)
 		return err
 	})
 	if err != nil {
 		return r, err
 	}
 	if o.endpoint == "" {
-		return r, r.AddLocks(ctx, consul)
+		r.NoteKeys(ctx, consul)
+		return r, nil
 	}
 	endpoint, err := a.consulClient("--endpoint", o.endpoint, o.tokenFile)
 	if err != nil {
@@ -146,6 +147,7 @@ func (a *app) copyConsulCommand() *cobra.Command {
 	var (
 		o         consulcompare.CopyOptions
 		tokenFile string
+		yes       bool
 	)
 	cmd := &cobra.Command{
 		Use:   "copy-consul FROM TO --prefix P",
@@ -171,6 +173,10 @@ func (a *app) copyConsulCommand() *cobra.Command {
 			}
 			defer to.Close()
 			o.Prefix = strings.TrimPrefix(o.Prefix, "/")
+			o.Confirm = func(lost int) error {
+				warning := fmt.Sprintf("This overwrites or deletes %s at %s; --dry-run lists them.", display.Keys(lost), to.Addr())
+				return a.confirmOnTerminal(cmd.Context(), yes, warning, "yes")
+			}
 			o.Changed = func(action, key string) {
 				if o.DryRun {
 					fmt.Fprintf(a.stderr, "would be %s: %q\n", action, key)
@@ -191,6 +197,7 @@ func (a *app) copyConsulCommand() *cobra.Command {
 	f.BoolVar(&o.DryRun, "dry-run", false, "list the changes, without writing")
 	f.StringVar(&tokenFile, "consul-token-file", "", consulTokenUsage)
 	f.Duration("timeout", 30*time.Second, "give up when an agent does not answer for this long; 0 never gives up")
+	yesFlag(cmd, &yes)
 	disableEnv(cmd, "prefix", "prune")
 	return cmd
 }

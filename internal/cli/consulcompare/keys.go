@@ -3,7 +3,6 @@ package consulcompare
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -93,15 +92,24 @@ func (r *Report) AddKeys(ctx context.Context, consul, meshkv *consulclient.Clien
 	return nil
 }
 
-// AddLocks names all locks that are held in Consul, or says that the token may not see them.
-func (r *Report) AddLocks(ctx context.Context, consul *consulclient.Client) error {
-	pairs, err := readKeys(ctx, consul, "")
-	if errors.Is(err, consulclient.ErrDenied) {
-		r.Notes = append(r.Notes, `Consul's locks are not listed, because the token may not read key_prefix ""`)
-		return nil
+// NoteKeys names Consul's top-level keys, and the locks that are held there. A failure is a note too.
+func (r *Report) NoteKeys(ctx context.Context, consul *consulclient.Client) {
+	names, err := consul.TopLevelKeys(ctx)
+	if len(names) > 0 {
+		r.Notes = append(r.Notes, "keys are compared only with --prefix; Consul has "+list(names))
 	}
-	r.noteLocks(pairs)
-	return err
+	var sessions []struct{}
+	if len(names) > 0 {
+		err = consul.Get(ctx, "session/list", "", &sessions)
+	}
+	if len(sessions) > 0 { // only a listing with all values shows the holders
+		var pairs []consulclient.Pair
+		pairs, err = consul.Keys(ctx, "")
+		r.noteLocks(pairs)
+	}
+	if err != nil {
+		r.Notes = append(r.Notes, fmt.Sprintf(`Consul's keys and locks are not listed, which needs read permission on key_prefix "" and session_prefix "": %v`, err))
+	}
 }
 
 func (r *Report) noteLocks(pairs []consulclient.Pair) {
@@ -114,6 +122,8 @@ func (r *Report) noteLocks(pairs []consulclient.Pair) {
 type CopyOptions struct {
 	Prefix        string
 	Prune, DryRun bool
+	// Confirm is called before a copy that overwrites or deletes keys, with their number. Its error stops the copy.
+	Confirm func(lost int) error
 	// Changed is called for each key that is "added", "overwritten" or "deleted".
 	Changed func(action, key string)
 }
@@ -134,6 +144,15 @@ func Copy(ctx context.Context, from, to *consulclient.Client, o CopyOptions) (r 
 	if err != nil {
 		return r, err
 	}
+	lost := len(d.changed)
+	if o.Prune {
+		lost += len(d.extra)
+	}
+	if lost > 0 && !o.DryRun {
+		if err := o.Confirm(lost); err != nil {
+			return r, err
+		}
+	}
 	r = CopyResult{Unchanged: d.equal, Extra: len(d.extra), DryRun: o.DryRun}
 	for i, p := range slices.Concat(d.missing, d.changed) {
 		if !o.DryRun {
@@ -141,7 +160,8 @@ func Copy(ctx context.Context, from, to *consulclient.Client, o CopyOptions) (r 
 				return r, fmt.Errorf("write to %s: %w", to.Addr(), err)
 			}
 		}
-		if r.Written++; i < len(d.missing) {
+		r.Written++
+		if i < len(d.missing) {
 			o.Changed("added", p.Key)
 		} else {
 			o.Changed("overwritten", p.Key)

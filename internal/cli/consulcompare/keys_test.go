@@ -21,10 +21,11 @@ import (
 
 // A store serves Consul's routes for keys.
 type store struct {
-	mu     sync.Mutex
-	pairs  map[string]consulclient.Pair
-	denied bool   // as in Consul, a listing is then empty
-	onPut  func() // may be nil
+	mu      sync.Mutex
+	pairs   map[string]consulclient.Pair
+	denied  bool   // as in Consul, a listing is then empty
+	refusal error  // the user's answer
+	onPut   func() // may be nil
 }
 
 func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -82,7 +83,7 @@ func TestCopy(t *testing.T) {
 		{CopyOptions{}, CopyResult{Written: 2, Unchanged: 1, Extra: 1}},
 		{CopyOptions{Prune: true}, CopyResult{Deleted: 1, Unchanged: 3}},
 	} {
-		step.o.Changed = func(string, string) {}
+		step.o.Changed, step.o.Confirm = func(string, string) {}, func(int) error { return nil }
 		if got, err := Copy(t.Context(), from, to, step.o); err != nil || got != step.want {
 			t.Fatalf("got %+v, %v; want %+v", got, err, step.want)
 		}
@@ -99,6 +100,7 @@ func TestCopyRefuses(t *testing.T) {
 	}{
 		"held at the source":      {func(s, _ *store) { s.pairs[held.Key] = held }, client.ErrConflict},
 		"held at the destination": {func(_, d *store) { d.pairs[held.Key] = held }, client.ErrConflict},
+		"not confirmed":           {func(_, d *store) { d.refusal = io.EOF }, io.EOF},
 		"empty source":            {func(s, _ *store) { clear(s.pairs) }, client.ErrNotFound},
 		"hidden source":           {func(s, _ *store) { s.denied = true }, consulclient.ErrDenied},
 		"running writer":          {func(_, d *store) { d.onPut = func() { d.pairs[flagged.Key] = flagged } }, client.ErrConflict},
@@ -106,7 +108,7 @@ func TestCopyRefuses(t *testing.T) {
 		source, from := serve(t, same)
 		destination, to := serve(t, extra)
 		c.change(source, destination)
-		r, err := Copy(t.Context(), from, to, CopyOptions{Prune: true, Changed: func(string, string) {}})
+		r, err := Copy(t.Context(), from, to, CopyOptions{Prune: true, Changed: func(string, string) {}, Confirm: func(int) error { return destination.refusal }})
 		if !errors.Is(err, c.want) || r.Deleted > 0 && destination.onPut == nil {
 			t.Errorf("%s: got %+v, %v; want %v", name, r, err, c.want)
 		}

@@ -41,27 +41,35 @@ type Entry struct {
 	Checks  []consulclient.Check
 }
 
-// ReadCatalog returns all instances in Consul's catalog, except those of its servers.
-func ReadCatalog(ctx context.Context, c *consulclient.Client) (all []Entry, err error) {
+// A Catalog is Consul's side of a comparison.
+type Catalog struct {
+	Entries []Entry // all instances, except those of the service consul
+	Members []consulclient.Member
+}
+
+// ReadCatalog reads Consul's catalog, and fails if the token may read only a part of it.
+func ReadCatalog(ctx context.Context, c *consulclient.Client) (catalog Catalog, err error) {
 	if _, err := c.Verify(ctx); err != nil {
-		return nil, err
+		return catalog, err
 	}
 	var names map[string][]string
 	if err := c.Get(ctx, "catalog/services", "", &names); err != nil {
-		return nil, err
+		return catalog, err
 	}
 	read := map[string]bool{"consul": true}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if read[strings.ToLower(name)] { // Consul ignores the case in a query
+			continue
+		}
+		read[strings.ToLower(name)] = true
 		var entries []Entry
-		if lower := strings.ToLower(name); !read[lower] { // Consul ignores the case in a query
-			read[lower], err = true, c.Get(ctx, "health/service/"+name, "", &entries)
+		if err := c.Get(ctx, "health/service/"+name, "", &entries); err != nil {
+			return catalog, err
 		}
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, entries...)
+		catalog.Entries = append(catalog.Entries, entries...)
 	}
-	return all, nil
+	catalog.Members, err = c.Members(ctx)
+	return catalog, err
 }
 
 func (e *Entry) host() string { return strings.Trim(cmp.Or(e.Service.Address, e.Node.Address), "[]") }
@@ -94,7 +102,7 @@ type comparison struct {
 }
 
 // Services compares Consul's catalog with all instances and nodes of meshkv.
-func Services(consul []Entry, meshkv client.ServiceResult) Report {
+func Services(consul Catalog, meshkv client.ServiceResult) Report {
 	c := comparison{consulName: map[string]string{}, hasBridge: map[string]bool{}, index: map[instanceID]int{}, matched: map[int]bool{}}
 	c.Differences, c.Notes = []Difference{}, []string{}
 	c.addNodes(meshkv.Nodes)
@@ -104,11 +112,21 @@ func Services(consul []Entry, meshkv client.ServiceResult) Report {
 			c.instances = append(c.instances, in)
 		}
 	}
-	for i := range consul {
-		if reason := c.match(&consul[i]); reason != "" {
-			e := &consul[i]
-			c.Differences = append(c.Differences, Difference{"instance", e.Service.Service + "/" + e.Service.ID, e.Node.Node, reason})
+	for _, external := range []bool{false, true} { // an external service may also have copies
+		for i := range consul.Entries {
+			if e := &consul.Entries[i]; e.isExternal() == external {
+				c.add(e, c.match(e))
+			}
 		}
+	}
+	var unseen []string
+	for _, m := range consul.Members {
+		if _, known := c.hasBridge[m.Name]; !known {
+			unseen = append(unseen, m.Name)
+		}
+	}
+	if len(unseen) > 0 {
+		c.Notes = append(c.Notes, "these Consul nodes have no meshkv: "+list(unseen))
 	}
 	var bridged []string
 	for i := range c.instances {
@@ -121,9 +139,16 @@ func Services(consul []Entry, meshkv client.ServiceResult) Report {
 		}
 	}
 	if count := len(bridged); count > 0 {
-		c.Notes = append(c.Notes, fmt.Sprintf("%s would disappear with the bridge, on %s", display.Plural(count, "instance"), list(bridged)))
+		c.Notes = append(c.Notes, fmt.Sprintf("only the bridge publishes %s, on %s", display.Plural(count, "instance"), list(bridged)))
 	}
 	return c.Report
+}
+
+// add records a difference, unless reason is empty.
+func (c *comparison) add(e *Entry, reason string) {
+	if reason != "" {
+		c.Differences = append(c.Differences, Difference{"instance", e.Service.Service + "/" + e.Service.ID, e.Node.Node, reason})
+	}
 }
 
 // addNodes records which Consul node each node follows, and notes the checks that only Consul has.
@@ -145,7 +170,7 @@ func (c *comparison) addNodes(nodes []client.ServiceNode) {
 			c.Notes = append(c.Notes, fmt.Sprintf("the node %s is called %s in Consul, so its DNS name differs", n.Name, name))
 		}
 		if len(checks) > 0 {
-			c.Notes = append(c.Notes, fmt.Sprintf("these checks of the node %s would end with the bridge: %s", n.Name, list(checks)))
+			c.Notes = append(c.Notes, fmt.Sprintf("only the bridge publishes these checks of the node %s: %s", n.Name, list(checks)))
 		}
 	}
 }
@@ -180,17 +205,25 @@ func (c *comparison) match(e *Entry) (reason string) {
 
 // matchExternal accepts any instances with the address of e, because several meshkv agents may register an external service.
 func (c *comparison) matchExternal(e *Entry) (reason string) {
-	found := false
+	var best *client.ServiceInstance // DNS returns the service if any agent finds it healthy
 	for i := range c.instances {
-		if in := &c.instances[i]; strings.EqualFold(in.Service.Name, e.Service.Service) && strings.EqualFold(in.Host(), e.host()) && in.Service.Port == e.Service.Port {
-			found, c.matched[i] = true, true
+		in := &c.instances[i]
+		if !strings.EqualFold(in.Service.Name, e.Service.Service) || !strings.EqualFold(in.Host(), e.host()) || in.Service.Port != e.Service.Port {
+			continue
 		}
+		if c.matched[i] && consulbridge.IsExported(in) {
+			reason = fmt.Sprintf("twice in Consul: give its registrations at meshkv the metadata %s=false", consulbridge.ExportOption)
+		}
+		if best == nil || best.Status == client.CheckCritical || in.Status == client.CheckPassing {
+			best = in
+		}
+		c.matched[i] = true
 	}
-	if !found {
+	if best == nil {
 		return "only in Consul: no bridge sees an external service, so register it at meshkv"
 	}
 	c.Instances++
-	return ""
+	return cmp.Or(reason, differenceOf(e, best))
 }
 
 func (c *comparison) whyNotInConsul(in *client.ServiceInstance) string {
@@ -204,8 +237,10 @@ func (c *comparison) whyNotInConsul(in *client.ServiceInstance) string {
 }
 
 func differenceOf(e *Entry, in *client.ServiceInstance) string {
-	meta := maps.Clone(e.Service.Meta)
-	delete(meta, consulbridge.CopyMark)
+	theirMeta, ourMeta := maps.Clone(e.Service.Meta), maps.Clone(in.Service.Meta)
+	delete(theirMeta, consulbridge.CopyMark)
+	delete(ourMeta, consulbridge.ExportOption)
+	delete(theirMeta, consulbridge.ExportOption)
 	var all []string
 	for _, field := range []struct {
 		name           string
@@ -215,7 +250,7 @@ func differenceOf(e *Entry, in *client.ServiceInstance) string {
 		{"address", strings.ToLower(e.host()), strings.ToLower(in.Host())},
 		{"port", e.Service.Port, in.Service.Port},
 		{"tags", slices.Sorted(slices.Values(e.Service.Tags)), slices.Sorted(slices.Values(in.Service.Tags))},
-		{"metadata", meta, in.Service.Meta},
+		{"metadata", theirMeta, ourMeta},
 		{"weights", e.Service.Weights, in.Service.Weights},
 	} {
 		if a, b := fmt.Sprint(field.consul), fmt.Sprint(field.meshkv); a != b {

@@ -37,18 +37,20 @@ func TestServices(t *testing.T) {
 		meshkv instances
 		want   string
 	}{
-		"equal":          {entries{entry("old-a", nil)}, instances{web(0)}, ""},
-		"copy":           {entries{entry("old-a", asCopy)}, instances{web(0)}, ""},
-		"copy and twin":  {entries{entry("old-a", nil), entry("old-a", asCopy)}, instances{web(0)}, "twice in Consul"},
-		"health":         {entries{entry("old-a", func(e *Entry) { e.Checks[0].Status = client.CheckCritical })}, instances{web(0)}, "health: critical in Consul, passing in meshkv"},
-		"tags":           {entries{entry("old-a", func(e *Entry) { e.Service.Tags = []string{"v2"} })}, instances{web(0)}, "tags: [v2] in Consul"},
-		"no meshkv":      {entries{entry("c", nil)}, nil, "its host has no meshkv agent"},
-		"no bridge":      {entries{entry("b", nil)}, nil, "the meshkv agent on its host has no working"},
-		"no export":      {nil, instances{web(0)}, "--consul-bridge-export"},
-		"external":       {entries{entry("rds", external)}, nil, "external service"},
-		"moved external": {entries{entry("rds", external)}, instances{web(0), web(1)}, ""},
+		"equal":             {entries{entry("old-a", nil)}, instances{web(0)}, ""},
+		"copy":              {entries{entry("old-a", asCopy)}, instances{web(0)}, ""},
+		"copy and twin":     {entries{entry("old-a", nil), entry("old-a", asCopy)}, instances{web(0)}, "twice in Consul"},
+		"health":            {entries{entry("old-a", func(e *Entry) { e.Checks[0].Status = client.CheckCritical })}, instances{web(0)}, "health: critical in Consul, passing in meshkv"},
+		"tags":              {entries{entry("old-a", func(e *Entry) { e.Service.Tags = []string{"v2"} })}, instances{web(0)}, "tags: [v2] in Consul"},
+		"no meshkv":         {entries{entry("c", nil)}, nil, "its host has no meshkv agent"},
+		"no bridge":         {entries{entry("b", nil)}, nil, "the meshkv agent on its host has no working"},
+		"no export":         {nil, instances{web(0)}, "--consul-bridge-export"},
+		"external":          {entries{entry("rds", external)}, nil, "external service"},
+		"drained external":  {entries{entry("rds", func(e *Entry) { e.Checks = []consulclient.Check{{Status: client.CheckCritical}} })}, instances{web(0)}, "health: critical"},
+		"exported external": {entries{entry("rds", external), entry("old-a", asCopy)}, instances{web(0)}, consulbridge.ExportOption},
+		"moved external":    {entries{entry("rds", external)}, instances{web(0), web(1)}, ""},
 	} {
-		got := Services(c.consul, client.ServiceResult{Nodes: nodes, Instances: c.meshkv})
+		got := Services(Catalog{Entries: c.consul}, client.ServiceResult{Nodes: nodes, Instances: c.meshkv})
 		if len(got.Differences) != min(len(c.want), 1) || !strings.Contains(fmt.Sprint(got.Differences), c.want) {
 			t.Errorf("%s: got %v, want %q", name, got.Differences, c.want)
 		}

@@ -93,18 +93,21 @@ func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) (k
 	live := s.dir.State().Live
 	dropContained := func(index plan.Index) {
 		fitting, rest := plan.KeptPaths(kept, index)
-		kept = append(fitting, rest...)
+		kept = append(fitting, rest...) // unlike a record, this list has no limit
 	}
 	for _, missed := range slices.Backward(s.history) {
-		if missed.State != plan.Complete || missed.Compare(live) <= 0 || missed.Compare(p) >= 0 {
+		if live.ID == "" || missed.State != plan.Complete || missed.Compare(live) <= 0 || missed.Compare(p) >= 0 {
 			continue
 		}
 		if len(kept) > 0 {
-			contents, err := s.conn.fetchIndex(ctx, make(plan.Chunks), missed)
-			if err != nil && !errors.Is(err, errMissingChunk) { // if it has been pruned, keeping a file is the safe choice
+			chunks := make(plan.Chunks)
+			if err := s.conn.fetch(ctx, chunks, missed.Index); err != nil && !errors.Is(err, errMissingChunk) {
 				return nil, err
 			}
-			dropContained(contents)
+			// Without the index, keeping a file is the safe choice.
+			if contents, err := plan.DecodeIndex(chunks.Join(missed.Index)); err == nil {
+				dropContained(contents)
+			}
 		}
 		kept = append(kept, missed.Kept...)
 	}

@@ -23,7 +23,10 @@ const (
 	// CopyMark is the key in a copy's metadata whose value is a hash of the definition.
 	CopyMark = "meshkv_copy"
 
-	// A copy is critical copyTTL after its meshkv agent has stopped, and Consul removes it after copyLifetime.
+	// ExportOption is a key in an instance's metadata. With the value "false", the instance gets no copy.
+	ExportOption = "meshkv_export"
+
+	// A copy is critical copyTTL after its meshkv agent has stopped, and Consul removes it once it has been so for copyLifetime.
 	copyTTL      = 30 * time.Second
 	copyLifetime = time.Hour
 )
@@ -35,14 +38,15 @@ func IsCopy(s *consulclient.Service) bool {
 
 // IsExported reports whether an instance gets a copy. Each system has a service "consul" of its own.
 func IsExported(in *client.ServiceInstance) bool {
-	return !IsBridged(in) && !strings.EqualFold(in.Service.Name, "consul")
+	return !IsBridged(in) && !strings.EqualFold(in.Service.Name, "consul") && in.Service.Meta[ExportOption] != "false"
 }
 
 // copyOf returns the registration of an instance at Consul.
 func copyOf(in *client.ServiceInstance) consulclient.Registration {
 	s := &in.Service
 	r := consulclient.Registration{Name: s.Name, Service: consulclient.Service{
-		ID: CopyPrefix + s.ID, Tags: s.Tags, Address: in.Host(), Port: s.Port, Meta: make(map[string]string), Weights: s.Weights, TaggedAddresses: s.TaggedAddresses,
+		ID: CopyPrefix + s.ID, Tags: s.Tags, Address: in.Host(), Port: s.Port, Meta: make(map[string]string), Weights: s.Weights,
+		TaggedAddresses: s.TaggedAddresses,
 	}}
 	maps.Copy(r.Meta, s.Meta)
 	text, _ := json.Marshal(r) // a registration always marshals
@@ -58,7 +62,7 @@ type copyPlan struct {
 	register, update []consulclient.Registration // update has the copies whose status differs
 	current          []consulclient.Registration // these only need a heartbeat
 	remove           []string                    // IDs
-	outdated         []string                    // why registrations that replace a copy mislead Consul's clients
+	conflicts        []string                    // how registrations at Consul contradict the node's
 }
 
 // planCopies compares the node's instances with a snapshot. An instance that is also registered at Consul gets no copy.
@@ -71,16 +75,20 @@ func planCopies(instances []client.ServiceInstance, s snapshot) (p copyPlan) {
 		}
 		if twin, ok := s.services[in.Service.ID]; ok && strings.EqualFold(twin.Service, in.Service.Name) {
 			if difference := s.difference(in, twin); difference != "" {
-				p.outdated = append(p.outdated, fmt.Sprintf("%q %s", twin.ID, difference))
+				p.conflicts = append(p.conflicts, fmt.Sprintf("%q %s", twin.ID, difference))
 			}
 			continue
 		}
 		r := copyOf(in)
 		have, exists := s.services[r.ID]
 		check, hasCheck := s.checks[r.Check.CheckID]
-		switch wanted[r.ID] = true; {
+		if _, drained := s.checks["_service_maintenance:"+r.ID]; drained && in.Status != client.CheckCritical {
+			p.conflicts = append(p.conflicts, fmt.Sprintf("%q is in maintenance only there", r.ID))
+		}
+		wanted[r.ID] = true
+		switch {
 		case exists && !IsCopy(&have):
-			p.outdated = append(p.outdated, fmt.Sprintf("%q has the ID of a copy", r.ID))
+			p.conflicts = append(p.conflicts, fmt.Sprintf("%q has the ID of a copy", r.ID))
 		case !hasCheck || have.Meta[CopyMark] != r.Meta[CopyMark]:
 			p.register = append(p.register, r)
 		case check.Status != in.Status:

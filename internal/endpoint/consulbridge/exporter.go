@@ -20,10 +20,12 @@ import (
 const (
 	// heartbeatInterval is how often the exporter renews a copy, and how long it waits after Consul has rejected one.
 	heartbeatInterval = copyTTL / 3
+	// slowWrite is the duration of a write that has waited for Consul's servers.
+	slowWrite = 3 * time.Second
 	// startGrace is how long the copies of a node's previous run stay, so that holds can return.
 	startGrace = 6 * time.Second
-	// outdatedAfter is how long two registrations of one instance may differ before that is a problem.
-	outdatedAfter = 30 * time.Second
+	// conflictAfter is how long two registrations of one instance may differ before that is a problem.
+	conflictAfter = 30 * time.Second
 )
 
 // An Exporter registers copies of a node's services at a Consul agent, and keeps their health current. It
@@ -34,8 +36,9 @@ type Exporter struct {
 	bridge  services.Bridge
 
 	started  time.Time
-	agreedAt time.Time        // when no registration was last outdated
+	agreedAt time.Time        // when there was last no conflict
 	writes   map[string]write // the latest for each copy
+	stalled  bool             // a write was slow, and Consul has had no leader since
 }
 
 // A write is an attempt to change a copy.
@@ -50,13 +53,16 @@ func (w write) failedRecently() bool { return w.err != nil && w.isRecent() }
 // NewExporter returns an exporter that does nothing before Run.
 func NewExporter(n Node, consul *consulclient.Client) *Exporter {
 	now := time.Now()
-	return &Exporter{poller{consul: consul}, n.Services(), n.ServiceBridge(), now, now, make(map[string]write)}
+	return &Exporter{poller: poller{consul: consul}, catalog: n.Services(), bridge: n.ServiceBridge(), started: now, agreedAt: now, writes: make(map[string]write)}
 }
 
 // Run maintains the copies until ctx is done. They stay after that, so that a restart leaves no gap.
 func (e *Exporter) Run(ctx context.Context) {
 	for ctx.Err() == nil {
-		if p, err := e.plan(ctx); err == nil { // the follower reports why the agent is unreadable
+		if e.stalled { // each write would block the agent's lists again
+			var leader string
+			e.stalled = e.consul.Get(ctx, "status/leader", "", &leader) != nil || leader == ""
+		} else if p, err := e.plan(ctx); err == nil { // the follower reports why the agent is unreadable
 			e.apply(ctx, p)
 			e.report(ctx, p)
 		}
@@ -87,7 +93,9 @@ func (e *Exporter) apply(ctx context.Context, p copyPlan) {
 		known[id] = true
 		last := e.writes[id]
 		if resting := last.failedRecently() || heartbeat && last.isRecent(); !resting && time.Since(planned) < pollInterval {
-			e.writes[id] = write{time.Now(), send()}
+			began := time.Now()
+			e.writes[id] = write{began, send()}
+			e.stalled = time.Since(began) >= slowWrite
 		}
 	}
 	update := func(r consulclient.Registration) func() error {
@@ -132,10 +140,11 @@ func (e *Exporter) report(ctx context.Context, p copyPlan) {
 	}
 	e.bridge.Report("export", cause, fix)
 
-	if cause = ""; len(p.outdated) == 0 {
+	cause = ""
+	if len(p.conflicts) == 0 {
 		e.agreedAt = time.Now()
-	} else if time.Since(e.agreedAt) >= outdatedAfter {
-		cause = fmt.Sprintf("services of this node are also registered at its Consul agent, and differ: %.600s", strings.Join(p.outdated, "; "))
+	} else if time.Since(e.agreedAt) >= conflictAfter {
+		cause = fmt.Sprintf("services of this node are also registered at its Consul agent, and differ: %.600s", strings.Join(p.conflicts, "; "))
 	}
-	e.bridge.Report("duplicate", cause, "deregister them at the system that their application no longer uses")
+	e.bridge.Report("conflict", cause, "deregister an instance at the system that its application no longer uses, and drain it at the other")
 }

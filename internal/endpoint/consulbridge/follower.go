@@ -17,28 +17,27 @@ import (
 )
 
 const (
-	// RequestTimeout is the timeout for the bridge's client. While Consul has no leader, an agent holds
-	// requests for 7 s.
-	RequestTimeout = 15 * time.Second
+	// RequestTimeout is the timeout for the bridge's client.
+	RequestTimeout = 10 * time.Second
 	// pollInterval is how often the bridge reads the agent, whose lists have no blocking queries.
 	pollInterval = time.Second
 	// verifyInterval is how often the follower checks its permissions if nothing disappears.
 	verifyInterval = 30 * time.Second
 	// staleAfter is how long results outlast the last successful read, which covers a restart of the agent.
 	staleAfter = 10 * time.Second
+	// staleAfterStall replaces staleAfter while the agent runs, but its lists time out. Without a leader, an
+	// agent blocks them for 7 s for each change that it tries to send to the servers.
+	staleAfterStall = 2 * time.Minute
+	// pingTimeout limits the request that tells such a stall from a hung agent.
+	pingTimeout = 2 * time.Second
 )
 
-// The checks by which the catalog shows what is bridged.
-const (
-	// NodeCheck is a passing check of each node with a bridge. Its notes have the name of the Consul node.
-	NodeCheck = services.BridgedPrefix + "agent"
-	// instanceCheck and an instance's ID name a check that is critical while the agent is unreadable.
-	instanceCheck = "_consul_bridge:"
-)
+// NodeCheck is a passing check of each node whose bridge has read a Consul agent. Its notes have the name of Consul's node.
+const NodeCheck = services.BridgedPrefix + "_bridge"
 
 // IsBridged reports whether an instance comes from a Consul agent.
 func IsBridged(in *client.ServiceInstance) bool {
-	return slices.ContainsFunc(in.Checks, func(c client.CheckResult) bool { return strings.HasPrefix(c.ID, instanceCheck) })
+	return slices.ContainsFunc(in.Checks, func(c client.CheckResult) bool { return strings.HasPrefix(c.ID, services.BridgeCheck) })
 }
 
 // A Node is the part of a *node.Node that the bridge uses.
@@ -50,8 +49,9 @@ type Node interface {
 // A Follower publishes the services of a Consul agent as a node's. It is not safe for concurrent use.
 type Follower struct {
 	poller
-	catalog client.ServiceCatalog
-	bridge  services.Bridge
+	catalog    client.ServiceCatalog
+	bridge     services.Bridge
+	datacenter string // of the meshkv agent
 
 	agent              consulclient.Agent
 	address            string // of the Consul node, or empty if the meshkv node has the same
@@ -60,8 +60,8 @@ type Follower struct {
 }
 
 // NewFollower returns a follower that has not read the agent yet.
-func NewFollower(n Node, consul *consulclient.Client) *Follower {
-	return &Follower{poller: poller{consul: consul}, catalog: n.Services(), bridge: n.ServiceBridge()}
+func NewFollower(n Node, consul *consulclient.Client, datacenter string) *Follower {
+	return &Follower{poller: poller{consul: consul}, catalog: n.Services(), bridge: n.ServiceBridge(), datacenter: datacenter}
 }
 
 // Run calls Step until ctx is done.
@@ -74,17 +74,25 @@ func (f *Follower) Run(ctx context.Context) {
 // Step reads the agent once, and publishes the result or the failure.
 func (f *Follower) Step(ctx context.Context) {
 	err := f.read(ctx)
+	stalled := false
 	if err != nil {
-		f.verifiedAt = time.Time{}
+		f.verifiedAt, stalled = time.Time{}, f.isStalled(ctx, err)
 	}
 	if ctx.Err() != nil || err != nil && time.Since(f.readAt) < staleAfter {
+		return
+	}
+	if stalled && time.Since(f.readAt) < staleAfterStall {
+		f.bridge.Report("read", "this node publishes old results, because the Consul agent at "+f.consul.Addr()+" does not list its services in time",
+			"restore Consul's leader, or stop its remaining servers, for which the agent waits")
 		return
 	}
 	instances, nodeChecks := f.current.bridged(f.address)
 	if err != nil {
 		cause := fmt.Sprintf("this node cannot read the Consul agent at %s: %s", f.consul.Addr(), display.OneLine(err.Error()))
 		f.bridge.Report("read", cause, fixFor(err))
-		markUnknown(instances, cause)
+		for i := range instances {
+			instances[i].Outdated = cause
+		}
 		nodeChecks = nil // they stay, so that a drained host stays drained
 	} else {
 		f.bridge.Report("read", "", "")
@@ -96,6 +104,17 @@ func (f *Follower) Step(ctx context.Context) {
 		f.bridge.Report("publish", fmt.Sprintf("this node does not publish all services of its Consul agent: %.600s", display.OneLine(err.Error())),
 			"change the registration at Consul")
 	}
+}
+
+// isStalled reports whether err is a timeout of an agent that still answers other requests.
+func (f *Follower) isStalled(ctx context.Context, err error) bool {
+	if !errors.Is(err, context.DeadlineExceeded) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	_, err = f.consul.Members(ctx)
+	return err == nil
 }
 
 // read updates f.current. A list that the ACLs have emptied looks like a deregistration, so read
@@ -125,9 +144,15 @@ func (f *Follower) verify(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if f.agent, f.address, f.verifiedAt = agent, agent.Member.Addr, time.Now(); f.address == local.Nodes[0].Address {
+	f.agent, f.address, f.verifiedAt = agent, agent.Member.Addr, time.Now()
+	if f.address == local.Nodes[0].Address {
 		f.address = ""
 	}
+	var cause string
+	if theirs := agent.Config.Datacenter; !strings.EqualFold(theirs, f.datacenter) {
+		cause = fmt.Sprintf("this node has the datacenter %q, but its Consul agent has %q, so queries that name the latter fail", f.datacenter, theirs)
+	}
+	f.bridge.Report("datacenter", cause, "set --datacenter to Consul's")
 	return nil
 }
 
@@ -168,17 +193,8 @@ func (s snapshot) bridged(address string) (instances []services.BridgedService, 
 		if from.Address == "" {
 			in.Service.Address = address
 		}
-		in.Checks = append(checks[id], client.CheckResult{ID: instanceCheck + id, Name: "Consul bridge", Status: client.CheckPassing})
+		in.Checks = checks[id]
 		instances = append(instances, in)
 	}
 	return instances, checks[""]
-}
-
-// markUnknown makes all checks critical, with the given output.
-func markUnknown(instances []services.BridgedService, output string) {
-	for _, in := range instances {
-		for i := range in.Checks {
-			in.Checks[i].Status, in.Checks[i].Output = client.CheckCritical, output
-		}
-	}
 }

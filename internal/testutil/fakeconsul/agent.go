@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -32,6 +33,7 @@ type Agent struct {
 	name, address string
 	listener      net.Listener
 	server        http.Server
+	stall         atomic.Pointer[string]
 
 	mu         sync.Mutex // protects the fields below
 	services   map[string]consulclient.Service
@@ -108,6 +110,9 @@ func (a *Agent) Reload() {
 	})
 }
 
+// SetStall makes every request for a path with the given suffix hang.
+func (a *Agent) SetStall(suffix string) { a.stall.Store(&suffix) }
+
 // Writes returns the number of requests that have changed something.
 func (a *Agent) Writes() (n int) {
 	a.locked(func() { n = a.writes })
@@ -158,6 +163,10 @@ func (a *Agent) serve(w http.ResponseWriter, r *http.Request) {
 		Status client.CheckStatus
 	}
 	_ = json.NewDecoder(r.Body).Decode(&body) // most requests have none
+	if suffix := a.stall.Load(); suffix != nil && strings.HasSuffix(r.URL.Path, *suffix) {
+		<-r.Context().Done()
+		return
+	}
 	var text []byte
 	status := http.StatusOK
 	a.locked(func() {
@@ -196,7 +205,7 @@ func (a *Agent) read(path string) (result any, status int) {
 		return "Permission denied", http.StatusForbidden
 	case path == "self":
 		var self consulclient.Agent
-		self.Config.NodeName, self.Member.Addr = a.name, a.address
+		self.Config.NodeName, self.Config.Datacenter, self.Member.Addr = a.name, "dc1", a.address
 		return self, http.StatusOK
 	}
 	return nil, http.StatusNotFound

@@ -79,12 +79,22 @@ func (c *Client) Verify(ctx context.Context) (a Agent, err error) {
 	if err := c.probe(ctx, "agent/health/service/name/"+unusedName); err != nil {
 		return a, err
 	}
-	type member struct{ Name string }
-	var members []member
-	if err = c.Get(ctx, "agent/members", "", &members); err == nil && !slices.Contains(members, member{a.Config.NodeName}) {
+	members, err := c.Members(ctx)
+	if err == nil && !slices.Contains(members, Member{a.Config.NodeName}) {
 		err = fmt.Errorf("%w: the token may not read the node %q, and so not its checks", ErrDenied, a.Config.NodeName)
 	}
 	return a, err
+}
+
+const membersPath = "agent/members"
+
+// A Member is a node that has a Consul agent.
+type Member struct{ Name string }
+
+// Members returns the members that the token may read. The agent answers even while it waits for its servers.
+func (c *Client) Members(ctx context.Context) (members []Member, err error) {
+	err = c.Get(ctx, membersPath, "", &members)
+	return members, err
 }
 
 // probe reads a path that does not exist, and returns any other error.

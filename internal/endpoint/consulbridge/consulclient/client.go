@@ -172,7 +172,7 @@ func (c *Client) Do(ctx context.Context, method, path, query string, body []byte
 		return nil, fmt.Errorf("%s: %w", request, err)
 	case len(text) > maxResponse:
 		return nil, fmt.Errorf("%s: the response exceeds %s", request, display.Size(maxResponse))
-	case resp.Header.Get("X-Consul-Results-Filtered-By-ACLs") == "true":
+	case resp.Header.Get("X-Consul-Results-Filtered-By-ACLs") == "true" && path != membersPath:
 		return nil, fmt.Errorf("%s: %w: Consul's ACLs hide a part of the result", request, ErrDenied)
 	case resp.StatusCode != http.StatusOK:
 		return nil, &statusError{request, resp.StatusCode, text}

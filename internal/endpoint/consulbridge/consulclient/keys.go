@@ -26,6 +26,17 @@ func (c *Client) Keys(ctx context.Context, prefix string) (pairs []Pair, err err
 	return nil, nil
 }
 
+// TopLevelKeys returns the keys without a slash, and the prefixes up to the first slash of all others.
+func (c *Client) TopLevelKeys(ctx context.Context) (names []string, err error) {
+	if err := c.probe(ctx, "kv/"+unusedName); err != nil {
+		return nil, err
+	}
+	if err := c.Get(ctx, "kv/", "keys&separator=/", &names); !errors.Is(err, errNotFound) {
+		return names, err
+	}
+	return nil, nil
+}
+
 // PutKey writes the value and the flags of p.
 func (c *Client) PutKey(ctx context.Context, p Pair) error {
 	_, err := c.Do(ctx, http.MethodPut, "kv/"+p.Key, "flags="+strconv.FormatUint(p.Flags, 10), p.Value)
