@@ -52,7 +52,7 @@ const consulAgentScript = `mkdir /etc/consul.d
 cat >/etc/consul.d/consul.json <<END
 {"data_dir": "/var/lib/consul", %s}
 END
-echo '{"service": {"name": "web", "port": 8080, "check": {"tcp": "127.0.0.1:8080", "interval": "1s"}}}' >/etc/consul.d/web.json
+echo '{"service": {"name": "web", "port": 8080, "token": "` + managementToken + `", "check": {"tcp": "127.0.0.1:8080", "interval": "1s"}}}' >/etc/consul.d/web.json
 cat >/etc/systemd/system/consul.service <<END
 [Service]
 Type=notify
