@@ -26,9 +26,10 @@ type AccessChange struct {
 	// token. Undo cannot be combined with Token. Servers before version 0.5 reject it.
 	Undo bool `json:"undo,omitempty"`
 	// Secret is like Token, but supplies the text of the new access token, such as an existing
-	// Consul ACL token. It must be a random UUID, or 32 to 512 random characters, and no other
-	// client may have it. The reply does not contain it. If it already is the client's newest
-	// token, that token stays, along with any expiry. Every member must run version 0.6 or later.
+	// Consul ACL token. It must be a random UUID, at least 32 random hex digits, or 64 to 512 other
+	// random characters, and no other client may have it. The reply does not contain it. If it
+	// already is the client's newest token, that token stays, and Valid can only make it expire
+	// sooner. Every member must run version 0.6 or later.
 	Secret string `json:"secret,omitempty"`
 }
 

@@ -77,8 +77,8 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	})
 }
 
-// A member gets a shared name once a server allows it, as after an upgrade of the servers, and gets
-// no other name. A server keeps its own names.
+// A member gets a shared name at its first start after a server allows it, and gets no other name.
+// It does not keep asking a server that refuses. A server keeps its own names.
 func TestSharedNames(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
@@ -94,10 +94,17 @@ func TestSharedNames(t *testing.T) {
 		}
 		nodetest.Settle(10 * time.Second)
 		expect(b, "")
+		first := node.VaultOf(b.Node).Issued()
+		nodetest.Settle(3 * time.Minute)
+		if last := node.VaultOf(b.Node).Issued(); !last.Equal(first) {
+			t.Errorf("b renewed its certificate of %v again at %v", first, last)
+		}
 
 		a.Stop()
 		a.Config.SharedNames, a.Config.AllowSharedNames = []string{shared}, []string{shared}
 		a.Start()
+		b.Stop()
+		b.Start()
 		nodetest.Settle(time.Minute)
 		expect(a, "a.example.com "+shared)
 		expect(b, shared)

@@ -97,6 +97,17 @@ func CheckNames(names []string) error {
 	return nil
 }
 
+// AppendNames returns names followed by each valid host name in more that it lacks, up to the
+// certificate's limit of names. It does not modify names.
+func AppendNames(names []string, more ...string) []string {
+	for _, name := range more {
+		if next := append(slices.Clip(names), name); !slices.Contains(names, name) && CheckNames(next) == nil {
+			names = next
+		}
+	}
+	return names
+}
+
 // Issue signs a node certificate. It is valid from one year before now until one year
 // after, or until the CA expires if that is sooner. It omits the additional host names that the
 // CA's name constraints forbid.

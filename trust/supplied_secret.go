@@ -11,15 +11,21 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 )
 
-// The length of a supplied secret, in characters. The minimum is 128 bits in hex.
-const minSupplied, maxSupplied = 32, 512
+// The limits of a supplied secret.
+const (
+	minHexDigits = 32 // 128 bits
+	// minSupplied applies to all other text, which may have little entropy per character. It
+	// exceeds the length of a generated access token, so a truncated one never passes as a secret.
+	minSupplied = 64
+	maxSupplied = 512
+)
 
 var (
 	// ownPrefix matches the start of the tokens that meshkv generates, even a damaged one.
 	ownPrefix  = regexp.MustCompile(`mkv[a-z]_`)
+	hexLayout  = regexp.MustCompile(`^(-?[0-9a-fA-F])+$`)
 	uuidLayout = regexp.MustCompile(`^[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$`)
 )
 
@@ -36,13 +42,14 @@ var exampleUUIDs = []string{
 //
 // It checks only the form of the secret. Call [CheckSecret] before you issue the token.
 func SuppliedAccessToken(secret string) (AccessToken, error) {
+	isHex := len(secret)-strings.Count(secret, "-") >= minHexDigits && hexLayout.MatchString(secret)
 	switch {
 	case ownPrefix.MatchString(secret):
 		return AccessToken{}, errors.New("the secret is a token that meshkv has generated")
 	case strings.ContainsFunc(secret, func(c rune) bool { return c <= ' ' || c > '~' }):
 		return AccessToken{}, errors.New("the secret must be one word of printable ASCII characters")
-	case len(secret) < minSupplied || len(secret) > maxSupplied:
-		return AccessToken{}, fmt.Errorf("the secret must have %d to %d characters", minSupplied, maxSupplied)
+	case !isHex && len(secret) < minSupplied || len(secret) > maxSupplied:
+		return AccessToken{}, fmt.Errorf("the secret must be a UUID, at least %d hex digits, or other text of %d to %d characters", minHexDigits, minSupplied, maxSupplied)
 	}
 	sum := sha256.Sum256([]byte("meshkv supplied secret\n" + secret))
 	return AccessToken{secret: (*[secretSize]byte)(sum[:secretSize])}, nil
@@ -74,15 +81,12 @@ func CheckSecret(secret string, now time.Time) error {
 	}
 	lower := strings.ToLower(secret)
 	digits := strings.ReplaceAll(lower, "-", "")
-	isHex := strings.Trim(digits, "0123456789abcdef") == ""
 	switch {
 	case slices.ContainsFunc(exampleUUIDs, func(example string) bool { return strings.Contains(digits, example) }):
 		return errors.New("the secret is an example from public documentation")
 	case uuidLayout.MatchString(lower) && isTimeBased(digits, now):
 		return errors.New("the secret is a time-based UUID, which can be guessed")
-	case isHex && len(digits) < minSupplied:
-		return fmt.Errorf("the secret has fewer than %d hex digits", minSupplied)
-	case isPatterned(digits), !isHex && isWords(secret):
+	case isPatterned(digits):
 		return errors.New("the secret does not look random")
 	}
 	return nil
@@ -116,17 +120,4 @@ func isPatterned(s string) bool {
 		}
 	}
 	return 2*predictable >= len(s)
-}
-
-// isWords reports whether s rarely switches between lower case, upper case and digits, as a
-// passphrase does. Random base64 switches at more than every second character.
-func isWords(s string) bool {
-	switches, last := 0, -1
-	for _, c := range s {
-		class := slices.Index([]bool{unicode.IsLower(c), unicode.IsUpper(c), unicode.IsDigit(c)}, true)
-		if class >= 0 && class != last {
-			switches, last = switches+1, class
-		}
-	}
-	return switches < 5
 }

@@ -263,7 +263,7 @@ func addToken(record *trust.Statement, token trust.AccessToken, valid time.Durat
 }
 
 // addSuppliedToken is like addToken for change.Secret. If that already is the newest credential,
-// it only sets an expiry that the credential lacks.
+// change.Valid can only make it expire sooner, so that repeating a change has no effect.
 func addSuppliedToken(s *trust.Store, record *trust.Statement, change client.AccessChange, now time.Time) error {
 	token, err := trust.SuppliedAccessToken(change.Secret)
 	if err != nil {
@@ -274,7 +274,8 @@ func addSuppliedToken(s *trust.Store, record *trust.Statement, change client.Acc
 	}
 	same := func(c trust.Credential) bool { return c.Secret == token.Secret() }
 	if before, _ := s.Client(record.Name); len(before.Credentials) > 0 && same(before.Credentials[len(before.Credentials)-1]) {
-		if i := slices.IndexFunc(record.Credentials, same); i >= 0 && (record.Credentials[i].Until != 0 || change.Valid == 0) {
+		expiresInTime := func(c trust.Credential) bool { return c.Until != 0 && c.Until <= uint64(now.Add(change.Valid).Unix()) }
+		if i := slices.IndexFunc(record.Credentials, same); i >= 0 && (change.Valid == 0 || expiresInTime(record.Credentials[i])) {
 			return nil
 		}
 	}

@@ -194,16 +194,13 @@ func grantedAddr(host Host, name string, der []byte) netip.Addr {
 	return netip.Addr{}
 }
 
-// withGrantedNames adds the host names that a valid request asks for to names, as far as the host
-// allows them and they fit in a certificate.
+// withGrantedNames adds the host names that a valid request asks for to names, if the host
+// allows them, up to the certificate's limit of names.
 func withGrantedNames(host Host, names []string, der []byte) []string {
 	policy, ok := host.(interface{ GrantHostName(name string) bool })
 	if csr, err := x509.ParseCertificateRequest(der); ok && err == nil {
-		for _, name := range csr.DNSNames {
-			if more := append(slices.Clip(names), name); !slices.Contains(names, name) && policy.GrantHostName(name) && trust.CheckNames(more) == nil {
-				names = more
-			}
-		}
+		granted := slices.DeleteFunc(csr.DNSNames, func(name string) bool { return !policy.GrantHostName(name) })
+		return trust.AppendNames(names, granted...)
 	}
 	return names
 }

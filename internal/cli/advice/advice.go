@@ -32,7 +32,7 @@ type Invocation struct {
 func Line(err error, in Invocation) string {
 	line := plain(err)
 	if display.ContainsToken([]byte(line)) { // the user has passed it in the wrong place
-		return Redact(line) + "; a token does not belong there: --token-file takes the path of a file with the token, and MESHKV_ACCESS_TOKEN an access token itself"
+		return Redact(line) + "; a token does not belong there: --token-file takes the path of a file with the token. To pass an access token itself, set MESHKV_ACCESS_TOKEN"
 	}
 	if first := sudo(err, line, in); first != "" {
 		return first + ": " + line

@@ -26,7 +26,7 @@ var datacenterPattern = regexp.MustCompile(`^[a-z0-9_-]{1,63}$`)
 // addConsulFlags binds the settings of the Consul endpoint and of service files to flags in f.
 func (s *Settings) addConsulFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Consul.Addr, "consul", "", "comma-separated HOST:PORT to listen on for clients of Consul's HTTP API (default: disabled)")
-	f.StringVar(&s.ConsulPlain, "consul-plain", "", "comma-separated HOST:PORT, in addition to --consul, on which a secured node accepts plain HTTP, such as on a Docker bridge; clients need an access token, which they send unencrypted")
+	f.StringVar(&s.ConsulPlain, "consul-plain", "", "comma-separated HOST:PORT, in addition to --consul, on which a secured node accepts plain HTTP, such as on a Docker bridge; without --insecure, clients need an access token, which they send unencrypted")
 	f.StringVar(&s.Consul.Keyspace, "consul-keyspace", "", "strong keyspace for the keys and sessions of Consul clients, created on first use (default: consul)")
 	f.StringVar(&s.Datacenter, "datacenter", defaultDatacenter, "name of the datacenter in Consul's API and in DNS names")
 	f.StringSliceVar(&s.NodeMeta, "node-meta", nil, "comma-separated KEY=VALUE pairs that describe the node in the service catalog")
@@ -61,6 +61,14 @@ func (s *Settings) checkConsulNodeTimeout() error {
 		return usererr.Usagef("--consul-node-timeout %s: use %s to %s", t, consul.MinNodeTimeout, consul.MaxNodeTimeout)
 	}
 	return nil
+}
+
+// checkConsulAddrs validates --consul and --consul-plain without binding their addresses.
+func (s *Settings) checkConsulAddrs() error {
+	if s.Consul.Addr == "" && s.ConsulPlain != "" {
+		return usererr.Usagef("--consul-plain requires --consul; add --consul 127.0.0.1:8500")
+	}
+	return cmp.Or(checkHostPorts("consul", splitAddrs(s.Consul.Addr)...), checkHostPorts("consul-plain", splitAddrs(s.ConsulPlain)...))
 }
 
 // splitAddrs returns the items of a comma-separated list of addresses.
@@ -106,9 +114,6 @@ func (l *consulListener) Close() (err error) {
 // listenConsul binds the Consul endpoint. It returns nil if the endpoint is disabled.
 func listenConsul(sys System, s *Settings) (e *endpoint, err error) {
 	if s.Consul.Addr == "" {
-		if s.ConsulPlain != "" {
-			return nil, usererr.Usagef("--consul-plain requires --consul; add --consul 127.0.0.1:8500")
-		}
 		return nil, nil
 	}
 	s.Consul.Keyspace = cmp.Or(s.Consul.Keyspace, consul.DefaultKeyspace)

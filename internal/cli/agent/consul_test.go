@@ -81,12 +81,17 @@ func TestConsulAddressErrors(t *testing.T) {
 	for _, tt := range []struct{ consul, plain, want string }{
 		{"", "127.0.0.1:0", "--consul-plain requires --consul"},
 		{"127.0.0.1:0,", "", `--consul "": use HOST:PORT`},
-		{"127.0.0.1:0", "192.0.2.1:8500", "this node is not secured"},
+		{"127.0.0.1:0", "docker0", `--consul-plain "docker0": use HOST:PORT`},
 	} {
-		s := &Settings{Consul: EndpointSettings{Addr: tt.consul}, ConsulPlain: tt.plain}
-		if _, err := listenConsul(OSSystem{}, s); err == nil || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("--consul %q --consul-plain %q: got %v, want %q", tt.consul, tt.plain, err, tt.want)
+		s := DefaultSettings()
+		s.Consul.Addr, s.ConsulPlain = tt.consul, tt.plain
+		if errs := s.validate("data"); len(errs) != 1 || !strings.Contains(errs[0].Error(), tt.want) {
+			t.Errorf("--consul %q --consul-plain %q: got %v, want %q", tt.consul, tt.plain, errs, tt.want)
 		}
+	}
+	s := &Settings{Consul: EndpointSettings{Addr: "127.0.0.1:0"}, ConsulPlain: "192.0.2.1:8500"}
+	if _, err := listenConsul(OSSystem{}, s); err == nil || !strings.Contains(err.Error(), "this node is not secured") {
+		t.Errorf("--consul-plain on the network without security: got %v", err)
 	}
 }
 

@@ -44,11 +44,21 @@ func checkEndpointKeyspace(protocol, name, suffix string) error {
 	return nil
 }
 
+// checkHostPorts returns an error for the first address of a flag that is not HOST:PORT.
+func checkHostPorts(flag string, addrs ...string) error {
+	for _, addr := range addrs {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			return usererr.Usagef("--%s %q: use HOST:PORT", flag, display.Printable(addr))
+		}
+	}
+	return nil
+}
+
 // openEndpoint binds an endpoint's address, before the node starts. It rejects a
 // non-loopback address unless the node is secured or s.Insecure is set.
 func openEndpoint(sys System, protocol, addr string, s *Settings) (*endpoint, error) {
-	if _, _, err := net.SplitHostPort(addr); err != nil {
-		return nil, usererr.Usagef("--%s %q: use HOST:PORT", protocol, display.Printable(addr))
+	if err := checkHostPorts(protocol, addr); err != nil {
+		return nil, err
 	}
 	switch {
 	case s.HTTP == "off" && !s.secured():

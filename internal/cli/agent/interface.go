@@ -13,7 +13,7 @@ import (
 var errNoInterfaceAddr = errors.New("the network interface has no IP address")
 
 // ResolveInterface replaces the host of addr, which is HOST:PORT or HOST, with an IP address if it
-// names a network interface, and is no host name. Otherwise it returns addr unchanged.
+// names a network interface, and does not resolve as a host name. Otherwise it returns addr unchanged.
 func ResolveInterface(addr string) (string, error) {
 	host, port, err := net.SplitHostPort(addr)
 	hasPort := err == nil

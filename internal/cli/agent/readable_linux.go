@@ -16,18 +16,23 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // CheckReadable returns an error for each of the paths that root can read, but the agent's user
 // cannot. That user is the one of the unit, which may be nil, or else the owner of dataDir.
 // CheckReadable does nothing unless the process runs as root, and skips paths that do not exist.
-func CheckReadable(paths []string, dataDir string, unit packaged.Unit) (errs []error) {
+//
+// fatal is false if the agent may still start: the unit overrides file permissions, or root starts
+// the agent, which then reads its files before it changes its user.
+func CheckReadable(paths []string, dataDir string, unit packaged.Unit) (errs []error, fatal bool) {
 	if os.Geteuid() != 0 {
-		return nil
+		return nil, false
 	}
-	a := cmp.Or(unitAccount(unit), ownerAccount(dataDir))
+	fromUnit := unitAccount(unit)
+	a := cmp.Or(fromUnit, ownerAccount(dataDir))
 	if a == nil {
-		return nil
+		return nil, false
 	}
 	var denied []string
 	for _, path := range paths {
@@ -40,7 +45,7 @@ func CheckReadable(paths []string, dataDir string, unit packaged.Unit) (errs []e
 			denied, errs = append(denied, filepath.Clean(path)), append(errs, a.explainDenial(path))
 		}
 	}
-	return errs
+	return errs, fromUnit != nil && !unit.HasCapability("cap_dac_read_search") && !unit.HasCapability("cap_dac_override")
 }
 
 // An account is the Unix user that an agent runs as.
@@ -129,7 +134,7 @@ func (a *account) isDenied(path string, flag int) bool {
 }
 
 // explainDenial returns the error for a path that the user cannot open. The fix is an ACL, because
-// another owner or group could lock out a program that shares the file, such as Consul.
+// another owner or group could lock out an application that shares the file, such as Consul.
 func (a *account) explainDenial(path string) error {
 	path, _ = filepath.Abs(path)
 	target, _ := filepath.EvalSymlinks(path)
@@ -145,7 +150,7 @@ func (a *account) explainDenial(path string) error {
 	}
 	uid, gid, _ := fileOwner(obstacle)
 	return usererr.Usagef("the agent cannot %s %s (owner %d, group %d, mode %04o), because it runs as %s, %s; run: setfacl -m u:%[6]s:%[8]s %s",
-		action, obstacle, uid, gid, mode, a.name, a.origin, permission, shellQuote(obstacle))
+		action, obstacle, uid, gid, mode, a.name, a.origin, permission, display.ShellQuote(obstacle))
 }
 
 // parentDirs returns the directories above an absolute path, outermost first.

@@ -37,7 +37,7 @@ func TestCheckReadable(t *testing.T) {
 	if err := os.Symlink(hidden, link); err != nil {
 		t.Fatal(err)
 	}
-	if errs := CheckReadable([]string{dir}, data, nil); len(errs) > 0 {
+	if errs, _ := CheckReadable([]string{dir}, data, nil); len(errs) > 0 {
 		t.Skipf("other users cannot reach the temporary directory: %v", errs)
 	}
 	files := func(paths ...string) []string { return (&Settings{ServiceFiles: paths}).InputFiles("") }
@@ -60,9 +60,24 @@ func TestCheckReadable(t *testing.T) {
 		{"unit", files(private), "", packaged.Unit{"User": "nobody"}, "runs as nobody, the user of meshkv.service; run: setfacl -m u:nobody:rX " + private},
 		{"unit with a group", files(open, closed), data, packaged.Unit{"User": "nobody", "SupplementaryGroups": "1501"}, ""},
 	} {
-		errs := CheckReadable(tt.paths, tt.dataDir, tt.unit)
+		errs, _ := CheckReadable(tt.paths, tt.dataDir, tt.unit)
 		if tt.want == "" && len(errs) > 0 || tt.want != "" && (len(errs) != 1 || !strings.HasSuffix(errs[0].Error(), tt.want)) {
 			t.Errorf("%s: got %v, want %q", tt.name, errs, tt.want)
+		}
+	}
+	const search, override = "cap_dac_read_search", "cap_dac_override"
+	for _, tt := range []struct {
+		unit  packaged.Unit
+		fatal bool
+	}{
+		{nil, false},
+		{packaged.Unit{"User": "root"}, false},
+		{packaged.Unit{"User": "nobody", "CapabilityBoundingSet": search}, true},
+		{packaged.Unit{"User": "nobody", "CapabilityBoundingSet": search, "AmbientCapabilities": search}, false},
+		{packaged.Unit{"User": "nobody", "CapabilityBoundingSet": override, "AmbientCapabilities": override}, false},
+	} {
+		if errs, fatal := CheckReadable(files(private), data, tt.unit); len(errs) != 1 || fatal != tt.fatal {
+			t.Errorf("unit %v: got %v and fatal %v, want one error and %v", tt.unit, errs, fatal, tt.fatal)
 		}
 	}
 	if _, err := os.ReadFile(private); err != nil {

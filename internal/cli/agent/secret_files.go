@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/user"
 	"strconv"
-	"strings"
 
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
@@ -59,7 +58,7 @@ func worldReadable(path string) (os.FileMode, bool) {
 // warning suggests a command that hides the file from other users. The argument reader
 // is the ID of the user who must still be able to read the file.
 func exposedWarning(path, contents string, mode os.FileMode, reader int) string {
-	quoted := shellQuote(path)
+	quoted := display.ShellQuote(path)
 	fix := "chmod o-rwx " + quoted
 	if uid, gid, _ := fileOwner(path); uid != reader {
 		if u, err := user.LookupId(strconv.Itoa(reader)); err == nil && u.Gid != strconv.Itoa(gid) {
@@ -67,12 +66,4 @@ func exposedWarning(path, contents string, mode os.FileMode, reader int) string 
 		}
 	}
 	return fmt.Sprintf("%s contains %s and is readable by all users (mode %04o); run: %s", path, contents, mode, fix)
-}
-
-// shellQuote quotes path if a shell would otherwise interpret it.
-func shellQuote(path string) string {
-	if strings.ContainsAny(path, " \t\"'\\$`&;|<>()*?[]{}#~!") {
-		return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-	}
-	return path
 }

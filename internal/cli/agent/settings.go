@@ -186,6 +186,7 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	_, err := parseMaxMemory(s.MaxMemory)
 	add(err)
 	add(s.checkDatacenter())
+	add(s.checkConsulAddrs())
 	add(s.checkConsulNodeTimeout())
 	_, err = s.nodeMeta()
 	add(err)

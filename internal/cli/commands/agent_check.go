@@ -39,10 +39,11 @@ func (a *app) checkAgent(cmd *cobra.Command, config string, s *agent.Settings) e
 	if s.Durability == "memory" {
 		dataDir = ""
 	}
-	for _, err := range agent.CheckReadable(s.InputFiles(config), dataDir, unit) {
-		if unit != nil {
+	unreadable, fatal := agent.CheckReadable(s.InputFiles(config), dataDir, unit)
+	for _, err := range unreadable {
+		if fatal {
 			invalid = append(invalid, err)
-		} else { // an agent that root starts reads its files before it changes its user
+		} else {
 			fmt.Fprintln(a.stderr, "warning:", err)
 		}
 	}

@@ -158,7 +158,7 @@ func (a *app) readAccessToken() error {
 		err = path.Err
 	}
 	if errors.Is(err, fs.ErrNotExist) && looksLikeSecret(a.tokenFile) {
-		return usererr.Usagef("--token-file: no such file; it takes the path of a file with the token, and %s an access token itself", accessTokenEnv)
+		return usererr.Usagef("--token-file: no such file; it takes the path of a file with the token. To pass an access token itself, set %s", accessTokenEnv)
 	} else if err != nil {
 		return usererr.Usagef("--token-file %s: %v", a.tokenFile, err)
 	}

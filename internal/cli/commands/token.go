@@ -65,7 +65,8 @@ func (a *app) tokenCommand() *cobra.Command {
 			"Within that hour, --undo withdraws the new token and keeps the old one.\n" +
 			"With --valid, a new access token is issued even if permissions are given, and expires after that time.\n" +
 			"With --secret-file, the access token is the secret in that file, such as a Consul ACL token, and is not printed. It must be a\n" +
-			"random UUID, or at least 32 random characters. Repeating the command with the same secret changes nothing.\n" +
+			"random UUID, at least 32 random hex digits, or at least 64 other random characters. Repeating the command with the same\n" +
+			"secret changes nothing, except that --valid can make the secret expire sooner.\n" +
 			"The client 'local' represents applications on the nodes' own machines that present no access token.\n" +
 			"A keyspace may end in *, and * alone matches all. Run it on a server, through its socket or as a client with --admin '*'.",
 		Example: "  meshkv token web --read endpoints --write endpoints/web/\n" +
@@ -242,7 +243,7 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		}
 	}
 	fmt.Fprintf(a.stderr, "%s may %s\n", display.Printable(name), notes.Permissions(access))
-	if access.Token != "" && !access.Expires.IsZero() {
+	if (access.Token != "" || change.Secret != "") && !access.Expires.IsZero() {
 		fmt.Fprintf(a.stderr, "the token expires at %s\n", expiryOf(access))
 	}
 	return nil

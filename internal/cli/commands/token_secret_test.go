@@ -113,6 +113,8 @@ func TestSuppliedSecretVerifiesTheNode(t *testing.T) {
 			wantResult(t, bed.meshkv(append(args, "--ca-file", caOf(foreign))...), codeDenied, "--ca-file")
 			wantResult(t, bed.meshkv(append(args, "--ca-file", file)...), codeUsage, "has no certificate")
 		}
+		truncated := strings.TrimPrefix(trust.NewAccessToken(trust.KeyHash{}).Text(), "mkvt_")
+		wantResult(t, bed.meshkv("members", "--addr", server.http, "--token-file", writeFile(t, truncated)), codeUsage, "truncated")
 		wantResult(t, bed.meshkv("ca", "show", "--addr", server.http, "--token-file", file), codeUsage, "on a node")
 
 		a := &app{accessToken: consulSecret, caFile: caOf(server)}
@@ -180,6 +182,8 @@ func TestSupplyingASecret(t *testing.T) {
 		// A second secret replaces the first, and supplying the first again reverses that.
 		wantResult(t, supply("web", otherSecret), codeOK, "previous token stops working")
 		wantResult(t, supply("web", consulSecret, "-o", "json"), codeOK, `"tokens":2`)
+		wantResult(t, supply("web", consulSecret, "--valid", "24h"), codeOK, "the token expires at")
+		wantResult(t, supply("web", consulSecret, "--valid", "48h"), codeOK, "the expiry is unchanged")
 		wantResult(t, supply("web", consulSecret, "--valid", "2h"), codeOK)
 		time.Sleep(trust.ReplacementGrace + time.Minute)
 		if got, want := [2]int{use(consulSecret), use(otherSecret)}, [2]int{codeOK, codeDenied}; got != want {

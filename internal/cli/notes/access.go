@@ -30,6 +30,8 @@ func Access(before, after client.Access, change client.AccessChange, now time.Ti
 		notes = append(notes, Replaced(before, now))
 	case change.Secret != "" && before.Tokens > 0 && (after.Tokens > before.Tokens || after.ReplacedExpires.After(before.ReplacedExpires)):
 		notes = append(notes, Replaced(before, now))
+	case change.Secret != "" && before.Tokens > 0 && !after.Expires.IsZero() && after.Expires.Equal(before.Expires):
+		notes = append(notes, fmt.Sprintf("the expiry is unchanged, because repeating a secret never postpones it; to extend it, supply a new secret, or first run 'meshkv token rm %s'", name))
 	}
 	without := func(old, kept []string) []string {
 		return slices.DeleteFunc(slices.Clone(old), func(grant string) bool { return slices.Contains(kept, grant) })

@@ -71,9 +71,14 @@ func (u Unit) CanBind(port int) bool {
 }
 
 func (u Unit) canBind(port, firstUnprivileged int) bool {
-	has := func(set string) bool { return slices.Contains(strings.Fields(u[set]), "cap_net_bind_service") }
+	return port == 0 || port >= firstUnprivileged || u.HasCapability("cap_net_bind_service")
+}
+
+// HasCapability reports whether the unit's process has a capability, whose name is in lower case.
+func (u Unit) HasCapability(name string) bool {
+	has := func(set string) bool { return slices.Contains(strings.Fields(u[set]), name) }
 	root := u["User"] == "" || u["User"] == "root"
-	return port == 0 || port >= firstUnprivileged || has("CapabilityBoundingSet") && (root || has("AmbientCapabilities"))
+	return has("CapabilityBoundingSet") && (root || has("AmbientCapabilities"))
 }
 
 // AllowDataDir writes a drop-in file that lets the unit use dir as its data directory.

@@ -73,7 +73,7 @@ func (b *builder) addInstances(instances []client.ServiceInstance, selects func(
 // the chance that its address comes first. It reuses the slice.
 func (b *builder) mergeCopies(instances []*client.ServiceInstance) []*client.ServiceInstance {
 	merged := instances[:0]
-	index := make(map[endpoint]int, len(instances)) // into merged
+	var index map[endpoint]int // into merged
 	for _, i := range instances {
 		key := endpoint{host: strings.ToLower(strings.TrimSuffix(i.Service.Address, ".")), port: i.Service.Port}
 		at, isCopy := index[key]
@@ -81,6 +81,9 @@ func (b *builder) mergeCopies(instances []*client.ServiceInstance) []*client.Ser
 		case key.host == "", isCopy && b.meansOwnNode(i):
 			merged = append(merged, i)
 		case !isCopy:
+			if index == nil {
+				index = make(map[endpoint]int, len(instances))
+			}
 			index[key] = len(merged)
 			merged = append(merged, i)
 		case merged[at].Status != client.CheckPassing:

@@ -59,6 +59,7 @@ const (
 	CounterRepairs   = 7 // replicas read the checkpoints and the reverted adds of a counter
 	RetainedSettings = 7 // a removal leaves the settings of a restorable keyspace in the registry
 	SuppliedSecrets  = 7 // a node accepts a supplied secret as a bearer token or password
+	SharedNames      = 7 // a server grants shared host names in a renewal
 )
 
 // versions holds the first version that supports each level.

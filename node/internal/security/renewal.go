@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/join"
@@ -45,6 +46,7 @@ func (m *Manager) renewLoop(ctx context.Context) {
 		recordsChanged := m.vault.Changed() // subscribe before reading the records, so that no change is missed
 		due, nextCA := m.vault.Identity().Due(m.vault.Now()), m.nextCA()
 		if outdated || due || nextCA != nil {
+			level := m.cluster.Directory.Level() // the last old server may be upgraded during the renewal
 			err := m.renew(ctx, addr.Addr(), nextCA)
 			switch {
 			case ctx.Err() != nil:
@@ -58,10 +60,15 @@ func (m *Manager) renewLoop(ctx context.Context) {
 				if len(missing) > 0 && !warned {
 					warned = true
 					m.cluster.Logger.Warn("the new certificate lacks host names, so clients cannot verify this node under them; the servers must run version 0.6 or later "+
-						"with this node's --dns-domain and --datacenter, and the CA's name constraints must allow the names", "names", missing)
+						"with this node's --dns-domain and --datacenter, and the CA's name constraints must allow the names; restart this node after you correct a setting", "names", missing)
 				}
-				// A member asks again with backoff, because the servers may be upgraded after it.
-				if outdated = len(missing) > 0 && m.vault.Authority() == nil; !outdated {
+				if dropped := m.uncertified(m.opts.CertNames); len(dropped) > 0 && m.vault.Authority() != nil {
+					m.cluster.Logger.Warn("the new certificate lacks host names from --cert-names, because the CA's name constraints forbid them; remove the names, or use a CA that allows them", "names", dropped)
+				}
+				// A member asks again with backoff only while a server may be too old to grant the
+				// names. Read the level again, because a node that has just started knew no server.
+				upgrading := min(level, m.cluster.Directory.Level()) < protocol.SharedNames
+				if outdated = len(missing) > 0 && m.vault.Authority() == nil && upgrading; !outdated {
 					delay = renewCheckInterval
 				}
 			case due || nextCA != nil || m.lacksCertAddr():
@@ -113,29 +120,25 @@ func (m *Manager) nextCA() (cert *x509.Certificate) {
 }
 
 // certNames returns the additional host names for the node's next certificate. It includes the
-// shared names as far as they fit.
+// shared names up to the certificate's limit of names.
 func (m *Manager) certNames() []string {
 	names := m.opts.CertNames
 	if len(names) == 0 {
 		names = m.vault.Identity().Terms().Names
 	}
-	for _, name := range m.opts.SharedNames {
-		if more := append(slices.Clip(names), name); !slices.Contains(names, name) && trust.CheckNames(more) == nil {
-			names = more
-		}
-	}
-	return names
+	return trust.AppendNames(names, m.opts.SharedNames...)
 }
 
 // missingNames returns the shared names that a renewal should add to the node's certificate.
-func (m *Manager) missingNames() (missing []string) {
+func (m *Manager) missingNames() []string {
+	return slices.DeleteFunc(m.uncertified(m.certNames()), func(name string) bool { return !slices.Contains(m.opts.SharedNames, name) })
+}
+
+// uncertified returns those of the names that the node's certificate lacks.
+func (m *Manager) uncertified(names []string) []string {
 	id := m.vault.Identity()
-	for _, name := range m.certNames() {
-		if slices.Contains(m.opts.SharedNames, name) && !slices.Contains(id.Terms().Names, name) && name != id.Name {
-			missing = append(missing, name)
-		}
-	}
-	return missing
+	certified := append(id.Terms().Names, id.Name, "localhost")
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(certified, name) })
 }
 
 // errOldCA indicates that a server still signs with the previous CA.
