@@ -2,7 +2,9 @@ package consulcompare
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -60,6 +62,9 @@ func heldLocks(pairs []consulclient.Pair) (keys []string) {
 // AddKeys compares the keys with a prefix, and names the locks among them. A lock that is held in both
 // systems is a difference.
 func (r *Report) AddKeys(ctx context.Context, consul, meshkv *consulclient.Client, prefix string) error {
+	if _, err := meshkv.Verify(ctx); !errors.Is(err, consulclient.ErrNotConsul) {
+		return fmt.Errorf("check the meshkv endpoint at %s: %w", meshkv.Addr(), cmp.Or(err, errors.New("it is a Consul agent; pass the address in the agent's --consul")))
+	}
 	theirs, err := readKeys(ctx, consul, prefix)
 	if err != nil {
 		return err
@@ -86,6 +91,9 @@ func (r *Report) AddKeys(ctx context.Context, consul, meshkv *consulclient.Clien
 		if slices.Contains(held, key) {
 			add(key, "the lock has a holder in each system")
 		}
+	}
+	if len(theirs)+len(ours) == 0 {
+		r.Notes = append(r.Notes, fmt.Sprintf("neither system has a key under %q", prefix))
 	}
 	r.Keys = d.equal + len(d.changed)
 	r.noteLocks(theirs)
@@ -147,6 +155,11 @@ func Copy(ctx context.Context, from, to *consulclient.Client, o CopyOptions) (r 
 	lost := len(d.changed)
 	if o.Prune {
 		lost += len(d.extra)
+		for _, key := range d.extra { // a rule may hide it at the source
+			if err := from.CheckReadable(ctx, key); err != nil {
+				return r, fmt.Errorf("confirm that %s lacks a key: %w", from.Addr(), err)
+			}
+		}
 	}
 	if lost > 0 && !o.DryRun {
 		if err := o.Confirm(lost); err != nil {
@@ -201,8 +214,8 @@ func plan(ctx context.Context, from, to *consulclient.Client, o CopyOptions) (ke
 		}
 		sides[i] = pairs
 	}
-	if len(sides[0]) == 0 && len(sides[1]) > 0 {
-		text := fmt.Sprintf("%s has no key under %q, but %s has %d; check the order of FROM and TO, or delete those keys with 'consul kv delete -recurse'", from.Addr(), o.Prefix, to.Addr(), len(sides[1]))
+	if len(sides[0]) == 0 {
+		text := fmt.Sprintf("%s has no key under %q; check the prefix, and the order of FROM and TO", from.Addr(), o.Prefix)
 		return keyDiff{}, &usererr.Error{Cause: client.ErrNotFound, Text: text}
 	}
 	return diffKeys(sides[0], sides[1]), nil

@@ -25,6 +25,7 @@ type store struct {
 	pairs   map[string]consulclient.Pair
 	denied  bool   // as in Consul, a listing is then empty
 	refusal error  // the user's answer
+	hidden  string // a key that a rule denies
 	onPut   func() // may be nil
 }
 
@@ -33,7 +34,15 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	key := strings.TrimPrefix(r.URL.Path, "/v1/kv/")
 	switch listing := r.URL.Query().Has("recurse"); {
-	case s.denied && !listing:
+	case r.URL.Path == "/v1/agent/self":
+		io.WriteString(w, `{"Config": {"Revision": "meshkv"}}`)
+	case r.URL.Path == "/v1/txn":
+		var ops []struct{ KV consulclient.Pair }
+		json.NewDecoder(r.Body).Decode(&ops)
+		s.pairs[ops[0].KV.Key] = ops[0].KV
+	case strings.Contains(key, "//"):
+		w.WriteHeader(http.StatusMovedPermanently)
+	case s.denied && !listing, key == s.hidden:
 		w.WriteHeader(http.StatusForbidden)
 	case r.Method == http.MethodDelete:
 		delete(s.pairs, key)
@@ -51,7 +60,7 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func serve(t *testing.T, pairs ...consulclient.Pair) (*store, *consulclient.Client) {
-	s := &store{pairs: make(map[string]consulclient.Pair)}
+	s := &store{hidden: "none", pairs: make(map[string]consulclient.Pair)}
 	for _, p := range pairs {
 		s.pairs[p.Key] = p
 	}
@@ -68,20 +77,21 @@ var (
 	same    = consulclient.Pair{Key: "app/same", Value: []byte("1")}
 	flagged = consulclient.Pair{Key: "app/flags", Value: []byte("1"), Flags: 1 << 63}
 	unusual = consulclient.Pair{Key: "app/a b?c#d%2F/é/", Value: []byte{0, 255}}
+	doubled = consulclient.Pair{Key: "app//b", Value: []byte("1"), Flags: 2}
 	extra   = consulclient.Pair{Key: "app/extra", Value: []byte("1")}
 	held    = consulclient.Pair{Key: "app/lock", Session: "s"}
 )
 
 func TestCopy(t *testing.T) {
-	source, from := serve(t, same, flagged, unusual)
+	source, from := serve(t, same, flagged, unusual, doubled)
 	destination, to := serve(t, same, consulclient.Pair{Key: flagged.Key, Value: flagged.Value}, extra)
 	for _, step := range []struct {
 		o    CopyOptions
 		want CopyResult
 	}{
-		{CopyOptions{Prune: true, DryRun: true}, CopyResult{Written: 2, Deleted: 1, Unchanged: 1, DryRun: true}},
-		{CopyOptions{}, CopyResult{Written: 2, Unchanged: 1, Extra: 1}},
-		{CopyOptions{Prune: true}, CopyResult{Deleted: 1, Unchanged: 3}},
+		{CopyOptions{Prune: true, DryRun: true}, CopyResult{Written: 3, Deleted: 1, Unchanged: 1, DryRun: true}},
+		{CopyOptions{}, CopyResult{Written: 3, Unchanged: 1, Extra: 1}},
+		{CopyOptions{Prune: true}, CopyResult{Deleted: 1, Unchanged: 4}},
 	} {
 		step.o.Changed, step.o.Confirm = func(string, string) {}, func(int) error { return nil }
 		if got, err := Copy(t.Context(), from, to, step.o); err != nil || got != step.want {
@@ -103,6 +113,7 @@ func TestCopyRefuses(t *testing.T) {
 		"not confirmed":           {func(_, d *store) { d.refusal = io.EOF }, io.EOF},
 		"empty source":            {func(s, _ *store) { clear(s.pairs) }, client.ErrNotFound},
 		"hidden source":           {func(s, _ *store) { s.denied = true }, consulclient.ErrDenied},
+		"hidden key":              {func(s, _ *store) { s.hidden = extra.Key }, consulclient.ErrDenied},
 		"running writer":          {func(_, d *store) { d.onPut = func() { d.pairs[flagged.Key] = flagged } }, client.ErrConflict},
 	} {
 		source, from := serve(t, same)

@@ -99,6 +99,7 @@ type comparison struct {
 	instances  []client.ServiceInstance
 	index      map[instanceID]int
 	matched    map[int]bool
+	twins      []string // the instances that are registered in both systems
 }
 
 // Services compares Consul's catalog with all instances and nodes of meshkv.
@@ -109,6 +110,7 @@ func Services(consul Catalog, meshkv client.ServiceResult) Report {
 	for _, in := range meshkv.Instances {
 		if !strings.EqualFold(in.Service.Name, "consul") {
 			c.index[instanceID{c.consulName[in.Node.Name], strings.ToLower(in.Service.Name), in.Service.ID}] = len(c.instances)
+			c.index[instanceID{c.consulName[in.Node.Name], strings.ToLower(in.Service.Name), consulbridge.CopyID(in.Service.ID)}] = len(c.instances)
 			c.instances = append(c.instances, in)
 		}
 	}
@@ -118,6 +120,9 @@ func Services(consul Catalog, meshkv client.ServiceResult) Report {
 				c.add(e, c.match(e))
 			}
 		}
+	}
+	if len(c.twins) > 0 {
+		c.Notes = append(c.Notes, "both systems have a registration, to drain or remove separately, for "+list(c.twins))
 	}
 	var unseen []string
 	for _, m := range consul.Members {
@@ -178,21 +183,26 @@ func (c *comparison) addNodes(nodes []client.ServiceNode) {
 // match finds e in meshkv, and returns how it differs there, or "".
 func (c *comparison) match(e *Entry) (reason string) {
 	id := instanceID{e.Node.Node, strings.ToLower(e.Service.Service), e.Service.ID}
-	if consulbridge.IsCopy(&e.Service) {
-		id.id = strings.TrimPrefix(id.id, consulbridge.CopyPrefix)
-	}
 	if e.isExternal() {
 		return c.matchExternal(e)
 	}
 	i, found := c.index[id]
 	bridged, known := c.hasBridge[e.Node.Node]
+	if v6 := e.Service.TaggedAddresses["lan_ipv6"].Address; v6 != "" && v6 != e.host() {
+		c.Notes = append(c.Notes, fmt.Sprintf("meshkv's DNS omits the tagged address %s of %s on %s", v6, e.Service.ID, e.Node.Node))
+	}
 	switch {
 	case found && c.matched[i]:
 		return "twice in Consul"
 	case found:
 		c.matched[i] = true
 		c.Instances++
-		return differenceOf(e, &c.instances[i])
+		in := &c.instances[i]
+		if consulbridge.IsBridged(in) || consulbridge.IsCopy(&e.Service) {
+			return differenceOf(e, in)
+		}
+		c.twins = append(c.twins, in.Service.ID+" on "+in.Node.Name)
+		return cmp.Or(differenceOf(e, in), missingChecks(e, in))
 	case e.Service.Kind != "":
 		return "only in Consul: meshkv has no service mesh"
 	case !known:
@@ -258,6 +268,21 @@ func differenceOf(e *Entry, in *client.ServiceInstance) string {
 		}
 	}
 	return strings.Join(all, "; ")
+}
+
+// missingChecks names the checks of Consul's registration if meshkv's has fewer. Their IDs may differ.
+func missingChecks(e *Entry, in *client.ServiceInstance) string {
+	var theirs []string
+	for _, c := range e.Checks {
+		if c.ServiceID != "" && !c.IsMaintenance() {
+			theirs = append(theirs, c.CheckID)
+		}
+	}
+	ours := slices.DeleteFunc(slices.Clone(in.Checks), func(c client.CheckResult) bool { return c.Type == client.CheckTypeMaintenance })
+	if len(ours) >= len(theirs) {
+		return ""
+	}
+	return fmt.Sprintf("checks: %s in Consul, only %d in meshkv", list(theirs), len(ours))
 }
 
 // list joins the first few distinct names.

@@ -27,7 +27,7 @@ func TestServices(t *testing.T) {
 		return client.ServiceInstance{Service: client.Service{Name: "web", ID: "web", Address: "10.0.0.1", Port: 80}, Node: nodes[node], Status: client.CheckPassing}
 	}
 	asCopy := func(e *Entry) {
-		e.Service.ID, e.Service.Meta = consulbridge.CopyPrefix+"web", map[string]string{consulbridge.CopyMark: "1"}
+		e.Service.ID, e.Service.Meta = consulbridge.CopyID("web"), map[string]string{consulbridge.CopyMark: "1"}
 	}
 	external := func(e *Entry) { e.Checks = nil }
 	type entries = []Entry
@@ -42,6 +42,7 @@ func TestServices(t *testing.T) {
 		"copy and twin":     {entries{entry("old-a", nil), entry("old-a", asCopy)}, instances{web(0)}, "twice in Consul"},
 		"health":            {entries{entry("old-a", func(e *Entry) { e.Checks[0].Status = client.CheckCritical })}, instances{web(0)}, "health: critical in Consul, passing in meshkv"},
 		"tags":              {entries{entry("old-a", func(e *Entry) { e.Service.Tags = []string{"v2"} })}, instances{web(0)}, "tags: [v2] in Consul"},
+		"checks":            {entries{entry("old-a", func(e *Entry) { e.Checks[0].ServiceID = "web" })}, instances{web(0)}, "only 0 in meshkv"},
 		"no meshkv":         {entries{entry("c", nil)}, nil, "its host has no meshkv agent"},
 		"no bridge":         {entries{entry("b", nil)}, nil, "the meshkv agent on its host has no working"},
 		"no export":         {nil, instances{web(0)}, "--consul-bridge-export"},
