@@ -215,6 +215,16 @@ func (r *registry) bridgesOtherService(s *client.Service) bool {
 	return e != nil && e.bridged != nil && e.key != keyOf(r.node, s)
 }
 
+// checkBridgedMaintenance returns an error if the bridge keeps the node in maintenance.
+func (r *registry) checkBridgedMaintenance() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if slices.ContainsFunc(r.bridgedChecks, func(c client.CheckResult) bool { return c.Type == client.CheckTypeMaintenance }) {
+		return fmt.Errorf("%w: this node stays in maintenance, because the Consul agent on its host is; end it there too, or remove --consul-bridge", client.ErrConflict)
+	}
+	return nil
+}
+
 func errBridged(id string) error {
 	return fmt.Errorf("%w: the service ID %q comes from the Consul agent on this host; change it there, or register it here first", client.ErrConflict, id)
 }

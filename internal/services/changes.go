@@ -115,13 +115,17 @@ func (r *registry) deregister(allow Authorizer, id string) error {
 }
 
 func (r *registry) setMaintenance(allow Authorizer, id string, on bool, reason string) error {
-	return r.change(func() (string, *definition, error) {
+	err := r.change(func() (string, *definition, error) {
 		d, err := r.find(allow, id)
 		if d.Maintenance, d.Reason = on, ""; on {
 			d.Reason = truncate(reason, maxPublishedOutput)
 		}
 		return id, &d, err
 	})
+	if err == nil && !on && id == "" {
+		err = r.checkBridgedMaintenance()
+	}
+	return err
 }
 
 // registerCheck adds c, which is normalized, to the definition with the given ID.

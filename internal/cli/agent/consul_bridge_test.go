@@ -226,6 +226,9 @@ func TestDrainedHostStaysDrainedAcrossRestart(t *testing.T) {
 		h.consul.Close()
 		h.start()
 		h.expect(time.Minute, "db=critical")
+		if err := h.catalog().SetMaintenance(t.Context(), "", false, ""); !errors.Is(err, client.ErrConflict) {
+			t.Errorf("end the maintenance at meshkv: got %v", err)
+		}
 		h.stop()
 		h.options.Settings.ConsulBridge.Addr = ""
 		h.start()

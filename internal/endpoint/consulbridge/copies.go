@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// CopyPrefix starts the ID of a copy. Consul has no conditional writes for services, so only an ID of
+	// copyPrefix starts the ID of a copy. Consul has no conditional writes for services, so only an ID of
 	// its own keeps the bridge from replacing or deregistering what an application has just registered.
-	CopyPrefix = "meshkv:"
+	copyPrefix = "meshkv:"
 	// CopyMark is the key in a copy's metadata whose value is a hash of the definition.
 	CopyMark = "meshkv_copy"
 
@@ -31,9 +31,14 @@ const (
 	copyLifetime = time.Hour
 )
 
+// CopyID returns the ID of an instance's copy. It escapes slashes, because Consul redirects a path with "//" or "/../".
+func CopyID(id string) string { return copyPrefix + slashEscaper.Replace(id) }
+
+var slashEscaper = strings.NewReplacer("%", "%25", "/", "%2F")
+
 // IsCopy reports whether an [Exporter] has registered s.
 func IsCopy(s *consulclient.Service) bool {
-	return strings.HasPrefix(s.ID, CopyPrefix) && s.Meta[CopyMark] != ""
+	return strings.HasPrefix(s.ID, copyPrefix) && s.Meta[CopyMark] != ""
 }
 
 // IsExported reports whether an instance gets a copy. Each system has a service "consul" of its own.
@@ -45,7 +50,7 @@ func IsExported(in *client.ServiceInstance) bool {
 func copyOf(in *client.ServiceInstance) consulclient.Registration {
 	s := &in.Service
 	r := consulclient.Registration{Name: s.Name, Service: consulclient.Service{
-		ID: CopyPrefix + s.ID, Tags: s.Tags, Address: in.Host(), Port: s.Port, Meta: make(map[string]string), Weights: s.Weights,
+		ID: CopyID(s.ID), Tags: s.Tags, Address: in.Host(), Port: s.Port, Meta: make(map[string]string), Weights: s.Weights,
 		TaggedAddresses: s.TaggedAddresses,
 	}}
 	maps.Copy(r.Meta, s.Meta)

@@ -160,7 +160,8 @@ func fixFor(err error) string {
 	switch {
 	case errors.Is(err, consulclient.ErrDenied):
 		return `pass --consul-bridge-token-file with a token that may read agent_prefix "", node_prefix "" and service_prefix "". ` +
-			"If Consul's servers are down, its agent accepts only the tokens that it has cached since its start"
+			"If Consul's servers are down, its agent accepts only the tokens that it has cached since its start. " +
+			"Also check that --consul-bridge is not the address in --consul"
 	case errors.Is(err, consulclient.ErrNotConsul):
 		return "remove --consul-bridge, or give it the address of the Consul agent"
 	}
