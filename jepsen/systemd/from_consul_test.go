@@ -87,18 +87,16 @@ func (m *migration) moveShop(block string) {
 // TestMoveFromConsul follows the whole guide, and then every way back, under steady lookups in both systems.
 func TestMoveFromConsul(t *testing.T) {
 	m, add := addMeshkv(t)
-	must(t, m.first.ns.Do(func() error {
-		out, err := agents.Output(exec.Command("sh", "-c", m.section("Send DNS queries to meshkv")[0]))
-		if len(strings.Fields(out)) != 3 {
-			t.Errorf("dig: got %q", out)
-		}
-		return err
-	}))
+	dig := exec.Command("nsenter", "--net=/run/netns/"+m.first.ns.Name, "sh", "-c", m.section("Send DNS queries to meshkv")[0])
+	if out, err := agents.Output(dig); err != nil || len(strings.Fields(out)) != 3 {
+		t.Errorf("dig: got %q, %v", out, err)
+	}
 	export, shop, billing := m.section("Show meshkv's services in Consul"), m.section("Move an application that registers itself"), m.section("Move an application with keys or locks")
 	files, stop, billers := m.section("Move the service files"), m.section("Stop Consul"), m.agents[:3]
 
 	m.runOn(export[0], m.first)
 	m.runOn(export[1], m.agents...)
+	m.runOn(export[1], m.first) // a playbook may repeat a step
 	m.runOn(shop[0], m.first)
 	m.moveShop(shop[1])
 	m.runOn(billing[0], m.first)
@@ -108,6 +106,9 @@ func TestMoveFromConsul(t *testing.T) {
 	m.runOn(billing[3], billers...)
 	m.awaitHolder()
 	m.runOn("export CONSUL_HTTP_ADDR=127.0.0.1:18500; consul kv delete billing/host-1; consul kv put -flags 7 billing/host-2 new", m.first)
+	m.runOn(billing[1], billers...)
+	m.first.expect(asOperator("! "+manual.Steps(t, billing[2])[0].Command), "pass --yes")
+	m.runOn("systemctl start billing", billers...)
 	m.runOn(files[0], m.agents...)
 	m.runOn(stop[0], m.agents[4])
 	m.console(stop[1])
