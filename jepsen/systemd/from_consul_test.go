@@ -154,7 +154,7 @@ func TestBridgeOutlastsConsulServers(t *testing.T) {
 	}
 	h := m.agents[2]
 	m.web[h].Close()
-	h.await(asOperator(`exec bash -c 'exec 3<>/dev/tcp/127.0.0.1/8500; printf "GET /v1/agent/checks HTTP/1.0\r\n\r\n" >&3; cat <&3'`), `"Status":"critical"`)
+	h.await(asOperator(`exec bash -c 'exec 3<>/dev/tcp/127.0.0.1/8500; printf "GET /v1/agent/checks HTTP/1.0\r\nX-Consul-Token: $CONSUL_HTTP_TOKEN\r\n\r\n" >&3; cat <&3'`), `"Status":"critical"`)
 	logDelay("a check fails", "web", 1, 2)
 	h.run(asOperator("consul services register -name new -port 1"))
 	logDelay("a service registers", "new", 3)
