@@ -154,7 +154,7 @@ func (a *app) copyConsulCommand() *cobra.Command {
 		Short: "Copy keys from Consul to an agent with --consul, or back",
 		Long: "Copy the keys under a prefix, with their flags. FROM and TO are the HTTP addresses of Consul agents, or of meshkv\n" +
 			"agents with --consul, and both must accept the token. Only the differences are written, so an interrupted copy\n" +
-			"can be repeated. To overwrite or delete keys, confirm or pass --yes; each such key is listed on stderr.\n\n" +
+			"can be repeated. If TO already has keys, confirm or pass --yes. Overwritten and deleted keys are listed on stderr.\n\n" +
 			"Stop the writers first. The exit code is 4 if a lock under the prefix is held, or the keys change during the copy.",
 		Example: "  meshkv copy-consul 127.0.0.1:8500 127.0.0.1:18500 --prefix shop/ --prune",
 		Args:    exactArgs("FROM", "TO"),
@@ -173,8 +173,8 @@ func (a *app) copyConsulCommand() *cobra.Command {
 			}
 			defer to.Close()
 			o.Prefix = strings.TrimPrefix(o.Prefix, "/")
-			o.Confirm = func(lost int) error {
-				warning := fmt.Sprintf("This overwrites or deletes %s at %s; --dry-run lists them.", display.Keys(lost), to.Addr())
+			o.Confirm = func(changes int) error {
+				warning := fmt.Sprintf("%s already has keys under the prefix, and this adds, overwrites or deletes %s there; --dry-run lists them.", to.Addr(), display.Keys(changes))
 				if !yes && !a.interactive {
 					return &usererr.Error{Cause: client.ErrConflict, Text: warning + " Nothing was changed. If FROM has the current keys, pass --yes"}
 				}

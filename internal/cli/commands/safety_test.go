@@ -22,7 +22,7 @@ var (
 	readingCommands = commandList(`get, ls, watch, history, keyspace ls, keyspace info, keyspace check, status, members, doctor, top, ui,
 		wait, locks ls, sessions ls, service ls, files status, files history, counter get, set ls, map get, flag get, log ls, bounded get,
 		export, net ls, net status, ca show, debug, reachability, rtt, diff, digest, version, completion, healthcheck, help,
-		kubernetes-pre-stop`)
+		kubernetes-pre-stop, compare-consul`)
 
 	// harmlessCommands change something, but lose nothing that existed before.
 	harmlessCommands = commandList(`demo, dev, agent, init, join, reload, lock, elect, keyspace create, keyspace join, keyspace freeze,
@@ -50,6 +50,7 @@ var (
 		"restore":              "reports the numbers of keys put and deleted",
 		"keyspace restore":     "reports the numbers of keys put",
 		"copy-redis":           "reports that the destination had keys",
+		"copy-consul":          "reports the overwritten and the deleted keys",
 		"erase":                "reports the key and the nodes",
 		"files erase":          "reports the path and the number of pushes",
 		"files prune":          "reports the number of pushes",
@@ -254,11 +255,23 @@ var confirmations = []safetyCase{
 	{nil, "files prune deploy/db", "deletes the old pushes"},
 	{nil, "net rm shop", "removes the network shop"},
 	{nil, "salvage $OUT", "replaces it"},
+	{nil, "copy-consul $FROM $TO --prefix app/", "already has keys under the prefix"},
+}
+
+// startConsul starts a separate cluster in which app/a has the given value, and returns the address of its Consul API.
+func (bed safetyBed) startConsul(value string) string {
+	a := bed.newAgent("host-1")
+	at := a.sys.machine.Host.Addr(8500)
+	a.withFlags("--server", "--bootstrap-servers", "host-1", "--consul", at).start()
+	bed.must("import", "consul", writeFile(bed.t, `{"key":"app/a","value":"`+value+`"}`), "--addr", a.http)
+	return at
 }
 
 func TestNewDestructiveCommandsConfirm(t *testing.T) {
 	runSafetyBed(t, func(t *testing.T, bed safetyBed) {
+		endpoints := strings.NewReplacer("$FROM", bed.startConsul("from"), "$TO", bed.startConsul("to"))
 		for _, c := range confirmations {
+			c.run = endpoints.Replace(c.run)
 			first := "" // the ID of the first push
 			for i, text := range c.setup {
 				if out := bed.line(text + " -o raw").must(); i == 0 {

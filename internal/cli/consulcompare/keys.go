@@ -105,18 +105,12 @@ func (r *Report) NoteKeys(ctx context.Context, consul *consulclient.Client) {
 	names, err := consul.TopLevelKeys(ctx)
 	if len(names) > 0 {
 		r.Notes = append(r.Notes, "keys are compared only with --prefix; Consul has "+list(names))
-	}
-	var sessions []struct{}
-	if len(names) > 0 {
-		err = consul.Get(ctx, "session/list", "", &sessions)
-	}
-	if len(sessions) > 0 { // only a listing with all values shows the holders
-		var pairs []consulclient.Pair
+		var pairs []consulclient.Pair // only a listing with all values shows the holders
 		pairs, err = consul.Keys(ctx, "")
 		r.noteLocks(pairs)
 	}
 	if err != nil {
-		r.Notes = append(r.Notes, fmt.Sprintf(`Consul's keys and locks are not listed, which needs read permission on key_prefix "" and session_prefix "": %v`, err))
+		r.Notes = append(r.Notes, fmt.Sprintf(`Consul's keys and locks are not listed, which needs read permission on key_prefix "": %v`, err))
 	}
 }
 
@@ -130,8 +124,8 @@ func (r *Report) noteLocks(pairs []consulclient.Pair) {
 type CopyOptions struct {
 	Prefix        string
 	Prune, DryRun bool
-	// Confirm is called before a copy that overwrites or deletes keys, with their number. Its error stops the copy.
-	Confirm func(lost int) error
+	// Confirm is called with the number of changes if the destination has keys, which may be the newer ones. Its error stops the copy.
+	Confirm func(changes int) error
 	// Changed is called for each key that is "added", "overwritten" or "deleted".
 	Changed func(action, key string)
 }
@@ -152,17 +146,17 @@ func Copy(ctx context.Context, from, to *consulclient.Client, o CopyOptions) (r 
 	if err != nil {
 		return r, err
 	}
-	lost := len(d.changed)
+	changes := len(d.missing) + len(d.changed)
 	if o.Prune {
-		lost += len(d.extra)
+		changes += len(d.extra)
 		for _, key := range d.extra { // a rule may hide it at the source
 			if err := from.CheckReadable(ctx, key); err != nil {
 				return r, fmt.Errorf("confirm that %s lacks a key: %w", from.Addr(), err)
 			}
 		}
 	}
-	if lost > 0 && !o.DryRun {
-		if err := o.Confirm(lost); err != nil {
+	if existing := d.equal + len(d.changed) + len(d.extra); existing > 0 && changes > 0 && !o.DryRun {
+		if err := o.Confirm(changes); err != nil {
 			return r, err
 		}
 	}
@@ -216,6 +210,9 @@ func plan(ctx context.Context, from, to *consulclient.Client, o CopyOptions) (ke
 	}
 	if len(sides[0]) == 0 {
 		text := fmt.Sprintf("%s has no key under %q; check the prefix, and the order of FROM and TO", from.Addr(), o.Prefix)
+		if len(sides[1]) > 0 {
+			text += fmt.Sprintf(". If they are right, delete the keys at %s with 'consul kv delete -recurse'", to.Addr())
+		}
 		return keyDiff{}, &usererr.Error{Cause: client.ErrNotFound, Text: text}
 	}
 	return diffKeys(sides[0], sides[1]), nil

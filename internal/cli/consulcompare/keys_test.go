@@ -111,6 +111,7 @@ func TestCopyRefuses(t *testing.T) {
 		"held at the source":      {func(s, _ *store) { s.pairs[held.Key] = held }, client.ErrConflict},
 		"held at the destination": {func(_, d *store) { d.pairs[held.Key] = held }, client.ErrConflict},
 		"not confirmed":           {func(_, d *store) { d.refusal = io.EOF }, io.EOF},
+		"deleted since a copy":    {func(s, d *store) { s.pairs[extra.Key], d.refusal = extra, io.EOF }, io.EOF},
 		"empty source":            {func(s, _ *store) { clear(s.pairs) }, client.ErrNotFound},
 		"hidden source":           {func(s, _ *store) { s.denied = true }, consulclient.ErrDenied},
 		"hidden key":              {func(s, _ *store) { s.hidden = extra.Key }, consulclient.ErrDenied},
