@@ -220,7 +220,7 @@ func (r *registry) checkBridgedMaintenance() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if slices.ContainsFunc(r.bridgedChecks, func(c client.CheckResult) bool { return c.Type == client.CheckTypeMaintenance }) {
-		return fmt.Errorf("%w: this node stays in maintenance, because the Consul agent on its host is; end it there too, or remove --consul-bridge", client.ErrConflict)
+		return fmt.Errorf("%w: meshkv no longer drains this node, but the Consul agent on its host still does; end the maintenance there too, or remove --consul-bridge", client.ErrConflict)
 	}
 	return nil
 }

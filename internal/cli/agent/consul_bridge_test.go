@@ -236,6 +236,15 @@ func TestDrainedHostStaysDrainedAcrossRestart(t *testing.T) {
 	})
 }
 
+func TestBridgeReportsPausedExport(t *testing.T) {
+	runBridged(t, true, func(t *testing.T, h *bridgedHost) {
+		h.consul.SetStall("/register")
+		h.must(h.catalog().Register(t.Context(), client.Service{Name: "db"}, nil))
+		nodetest.Settle(20 * time.Second)
+		h.expectProblem("waits for a leader")
+	})
+}
+
 func TestBridgeExportsCopies(t *testing.T) {
 	runBridged(t, true, func(t *testing.T, h *bridgedHost) {
 		expectCopy := func(after time.Duration, want string) {

@@ -60,6 +60,8 @@ func NewExporter(n Node, consul *consulclient.Client) *Exporter {
 func (e *Exporter) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if e.stalled { // each write would block the agent's lists again
+			e.bridge.Report("export", "this node does not update the copies of its services at its Consul agent, which waits for a leader, so they become critical there",
+				"restore Consul's leader, or send the lookups to meshkv")
 			var leader string
 			e.stalled = e.consul.Get(ctx, "status/leader", "", &leader) != nil || leader == ""
 		} else if p, err := e.plan(ctx); err == nil { // the follower reports why the agent is unreadable

@@ -62,7 +62,7 @@ type Agent struct {
 // ErrNotConsul means that meshkv's own endpoint has answered in place of a Consul agent.
 var ErrNotConsul = errors.New("this address is the Consul endpoint of a meshkv agent")
 
-// unusedName is a service and a key that nobody has. Only a rule for a whole prefix covers it.
+// unusedName names a service and a key that do not exist. Only a rule for a whole prefix covers it.
 const unusedName = "meshkv-permission-probe"
 
 // Verify describes the agent, and fails unless the token may read all services and the agent's node.
