@@ -82,7 +82,7 @@ func newConsulFleet(t *testing.T) *consulFleet {
 	}
 	f := &consulFleet{site: newSite(t, 6), web: make(map[*host]net.Listener)}
 	f.agents, f.servers = f.hosts[:5], f.hosts[5]
-	f.servers.outside(fmt.Sprintf("cp %s %s/bin/consul", consul, shared))
+	f.servers.outside(fmt.Sprintf("flock %[2]s/bin cp --update %[1]s %[2]s/bin/consul", consul, shared))
 	for _, h := range f.hosts {
 		h.run("ln -s /srv/bin/consul /usr/bin/consul")
 	}

@@ -95,6 +95,7 @@ func TestMoveFromConsul(t *testing.T) {
 	files, stop, billers := m.section("Move the service files"), m.section("Stop Consul"), m.agents[:3]
 
 	m.runOn(export[0], m.first)
+	time.Sleep(30 * time.Second) // as the guide says
 	m.runOn(export[1], m.agents...)
 	m.runOn(export[1], m.first) // a playbook may repeat a step
 	m.runOn(shop[0], m.first)
@@ -124,7 +125,7 @@ func TestMoveFromConsul(t *testing.T) {
 	m.consul = m.watch(consulDNS)
 	m.runOn(files[1], m.agents...)
 	m.runOn(billing[1], billers...)
-	m.runOn(billing[4], m.first)
+	m.runOn(strings.TrimSpace(billing[4])+" --yes", m.first)
 	m.runOn(billing[5], billers...)
 	m.awaitHolder()
 	m.first.expect(asOperator("! consul kv get billing/host-1; consul kv get -detailed billing/host-2"), `(?s)No key exists.*Flags +7.*Value +new`)

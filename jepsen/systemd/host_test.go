@@ -97,7 +97,7 @@ func (s *site) add() *host {
 	s.t.Cleanup(func() {
 		if h.pid != 0 {
 			if s.t.Failed() {
-				log, _ := h.try("journalctl --no-pager --lines 40 --unit 'meshkv*'")
+				log, _ := h.try("journalctl --no-pager --lines 40 --unit 'meshkv*' --unit consul")
 				s.t.Logf("journal of %s:\n%s", h.name, log)
 			}
 			h.losePower()
