@@ -144,6 +144,8 @@ func TestBridgeOutlastsConsulServers(t *testing.T) {
 	m.meshkv.stop()
 	m.logIdleCost(m.agents[3])
 
+	h, listChecks := m.agents[2], asOperator(`exec bash -c 'exec 3<>/dev/tcp/127.0.0.1/8500; printf "GET /v1/agent/checks HTTP/1.0\r\nX-Consul-Token: $CONSUL_HTTP_TOKEN\r\n\r\n" >&3; cat <&3'`)
+	h.expect(listChecks, `"Status":"passing"`) // the agent now has the token in its cache
 	m.servers.run("systemctl kill --signal KILL consul-1 consul-2 consul-3")
 	time.Sleep(40 * time.Second) // longer than Consul caches a token
 	logDelay := func(event, service string, want ...int) {
@@ -153,9 +155,8 @@ func TestBridgeOutlastsConsulServers(t *testing.T) {
 		}
 		t.Logf("%s: all hosts follow after %v", event, time.Since(began).Round(time.Millisecond))
 	}
-	h := m.agents[2]
 	m.web[h].Close()
-	h.await(asOperator(`exec bash -c 'exec 3<>/dev/tcp/127.0.0.1/8500; printf "GET /v1/agent/checks HTTP/1.0\r\nX-Consul-Token: $CONSUL_HTTP_TOKEN\r\n\r\n" >&3; cat <&3'`), `"Status":"critical"`)
+	h.await(listChecks, `"Status":"critical"`)
 	logDelay("a check fails", "web", 1, 2)
 	h.run(asOperator("consul services register -name new -port 1"))
 	logDelay("a service registers", "new", 3)
