@@ -14,7 +14,7 @@ const (
 	// recordInc is the incarnation of the chains whose totals are followed by a record, which later versions read instead.
 	recordInc = math.MaxUint64
 	// plainInc is the incarnation of the chains without a record.
-	plainInc = math.MaxUint64 - 1
+	plainInc = reversal.PlainInc
 	// repairSeq is set in the sequence number of both kinds, because a reset prunes low numbers from its baseline.
 	repairSeq = 1 << 63
 )

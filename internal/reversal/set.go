@@ -3,6 +3,7 @@ package reversal
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -27,6 +28,9 @@ func TotalsOf(n int64) Totals {
 
 // A Series identifies the adds that one process makes to a counter, by the dot of the first.
 type Series struct{ Inc, Seq uint64 }
+
+// PlainInc is the Inc of the series that hold the amounts of plain repairs; see [Repair.Plain].
+const PlainInc = math.MaxUint64 - 1
 
 func (s Series) compare(other Series) int {
 	return cmp.Or(cmp.Compare(s.Inc, other.Inc), cmp.Compare(s.Seq, other.Seq))
@@ -191,7 +195,8 @@ func (a spans) without(b spans) (result spans) {
 			if sp.from < b[0].from {
 				result = append(result, span{sp.from, b[0].from})
 			}
-			if sp.from = max(sp.from, b[0].to); b[0].to > sp.to {
+			sp.from = max(sp.from, b[0].to)
+			if b[0].to > sp.to {
 				break // b[0] may overlap the next span too
 			}
 			b = b[1:]

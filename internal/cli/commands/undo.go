@@ -79,8 +79,12 @@ func (a *app) undoCommand() *cobra.Command {
 func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error {
 	plan, err := a.revert(ctx, o, yes)
 	if !plan.UndoTo.IsZero() && plan.Client != "" {
-		promiseUndo(ctx, a.stderr, a.dialer(), &plan, fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
-			o.Address(), display.ShellQuote(plan.Moment(plan.UndoTo)), display.ShellQuote(plan.Client)))
+		advice := fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
+			o.Address(), display.ShellQuote(plan.Moment(plan.UndoTo)), display.ShellQuote(plan.Client))
+		if o.Request.Merge { // the writer that made this necessary is probably still adding
+			advice += " --merge"
+		}
+		promiseUndo(ctx, a.stderr, a.dialer(), &plan, advice)
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():

@@ -80,7 +80,8 @@ func TestDifferentRepairsOnBothSides(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := partition(t, addKinds.Draw(t, "type"))
 		for _, s := range []*side{a, b} {
-			if s.runSome(t, counterCommands); !s.run(t, rapid.SampledFrom([]string{"rollback", "rollback", "restore"}).Draw(t, "repair")) {
+			s.runSome(t, counterCommands)
+			if !s.run(t, rapid.SampledFrom([]string{"rollback", "rollback", "restore"}).Draw(t, "repair")) {
 				return
 			}
 		}
@@ -160,7 +161,8 @@ func TestEarlierStateWinsAfterCheckpoint(t *testing.T) {
 		b.steps, b.nowMs = slices.Clone(a.steps), a.nowMs+100
 		c.repair(a)
 		b.rollBack(3)
-		if a.receive(Unselected, b); a.number() != c.want {
+		a.receive(Unselected, b)
+		if a.number() != c.want {
 			t.Errorf("%s: got %s, want %d", name, a, c.want)
 		}
 	}
@@ -174,7 +176,8 @@ func TestRevertedAddOutlastsBaseOfIncrements(t *testing.T) {
 	b.do(Selected, count(16))
 	a.undo()
 	b.undo()
-	if a.receive(Unselected, b); a.number() != 1 {
+	a.receive(Unselected, b)
+	if a.number() != 1 {
 		t.Errorf("got %s", a)
 	}
 }

@@ -32,9 +32,6 @@ type merger struct {
 	result *mergeResult // as of the oldest selected span so far
 }
 
-// maxOpenRepairs is how many unexplained repairs a merger passes.
-const maxOpenRepairs = 64
-
 // A role says what a merge does with a change.
 type role uint8
 
@@ -45,26 +42,11 @@ const (
 	roleRepair       // an unselected change by an undo
 )
 
-// A ledger sums up the spans so far. Its numbers may wrap around, because they are only compared.
-type ledger struct {
-	adds     reversal.Totals
-	appeared reversal.Set // the adds of the series whose first cell an unselected add has written
-
-	added bool // there was an unselected add
-
-	open    []repair // those that are not explained yet, newest first
-	dropped int64    // the sum of the adds that repairs have reverted
-}
-
-// A repair is a change by an undo or a restore. The history does not say which changes it has
-// reverted. The mistakes or adds before it explain it once their sum is the opposite of its amount.
-type repair struct{ amount, mistaken, added int64 }
-
 // A mergeResult describes the oldest selected span, and what has happened since.
 type mergeResult struct {
 	before      Value
 	goal        reversal.Goal
-	adds        reversal.Totals // less those that repairs have reverted
+	adds        reversal.Totals // including the effect of repairs
 	added       bool            // there was an unselected add
 	unexplained bool            // some repair may have reverted the mistakes, or the adds
 	expireMs    int64
@@ -93,7 +75,8 @@ func (m *merger) back(ch change, s *state) {
 		return
 	}
 	next := roleOf(ch, before.heads)
-	if next != m.role && !m.stopped {
+	// A span of several mistakes would hide an add that one has made, the next has removed, and a repair has restored.
+	if (next != m.role || next == roleMistake && len(m.ledger.restored) > 0) && !m.stopped {
 		m.endSpan(s)
 	}
 	m.stopped = m.stopped || next == roleNone || ch.former
@@ -157,23 +140,27 @@ func (m *merger) endSpan(s *state) {
 	}
 	before, ok := numberOf(s, m.oldestMs)
 	l, change := &m.ledger, m.after.Number-before.Number
+	was, is := before.counter.Adds(), m.after.counter.Adds()
+	gained, lost := is.Without(was), was.Without(is)
 	switch {
 	case !ok && m.role == roleMistake:
 		m.result = nil
 	case !ok:
 	case m.role == roleAdd:
-		ok = l.noteAdds(before.counter, m.after.counter, change)
+		var added reversal.Set
+		if added, ok = l.noteAdds(before.counter, m.after.counter); ok {
+			// Any other change is a repair whose author anti-entropy has dropped, or a restore.
+			l.noteRepair(gained.Without(added), lost, change-added.Sum().Net())
+		}
 	case m.role == roleRepair:
-		l.note(repair{amount: change})
+		l.noteRepair(gained, lost, change)
 	default:
-		l.note(repair{mistaken: change})
-		was, is := before.counter.Adds(), m.after.counter.Adds()
-		m.revertAdds(is.Without(was), was.Without(is))
+		l.noteMistake(gained, lost)
+		m.revertAdds(gained, lost.Without(l.reverted))
 	}
-	m.after, m.stopped = before, !ok || len(l.open) > maxOpenRepairs
+	m.after, m.stopped = before, !ok
 	if ok && m.role == roleMistake {
-		adds := l.adds.Plus(reversal.TotalsOf(-l.dropped))
-		m.result = &mergeResult{before: before, goal: m.goal, adds: adds, added: l.added, unexplained: len(l.open) > 0, expireMs: m.expireMs}
+		m.result = &mergeResult{before: before, goal: m.goal, adds: l.adds.Plus(reversal.TotalsOf(l.repaired)), added: l.added, unexplained: l.unexplained, expireMs: m.expireMs}
 		m.result.goal.AsOf = cmp.Or(before.asOf, before.counter.AsOf(uint64(crdt.HLCAt(m.oldestMs))))
 	}
 }
@@ -194,59 +181,27 @@ func numberOf(s *state, atMs int64) (v Value, ok bool) {
 	return v, err == nil && strconv.FormatInt(n, 10) == text && !v.ephemeral
 }
 
-// noteAdds takes a span of adds, which has changed the value by the given amount. It reports false if the
-// counter has expired within the span.
-func (l *ledger) noteAdds(before, after reversal.Counter, change int64) bool {
-	lostCheckpoint := len(before.Checkpoints) > 0 && len(after.Checkpoints) == 0
-	if lostCheckpoint || before.Initial != after.Initial || len(before.Totals.Without(after.Totals)) > 0 {
-		return false
-	}
-	gained := after.Counted().Without(before.Counted())
-	sum := gained.Sum()
-	l.adds, l.added = l.adds.Plus(sum), l.added || len(gained) > 0
-	isNew := func(s reversal.Series) bool { _, existed := before.Totals[s]; return !existed }
-	l.appeared = l.appeared.Union(gained.Filter(isNew)).Limited()
-	// Any other change is a repair whose author anti-entropy has dropped, or a restore.
-	l.note(repair{added: sum.Net(), amount: change - sum.Net()})
-	return true
-}
-
-// note takes by how much a span has changed the counter, and settles the repairs that this explains.
-func (l *ledger) note(span repair) {
-	if span.amount != 0 {
-		l.open = append(l.open, repair{amount: span.amount})
-	}
-	for len(l.open) > 0 {
-		r := &l.open[len(l.open)-1]
-		r.mistaken += span.mistaken
-		r.added += span.added
-		switch -r.amount {
-		case r.mistaken:
-			span = repair{added: r.added}
-		case r.added:
-			span = repair{mistaken: r.mistaken}
-			l.dropped += r.added
-		case r.added + r.mistaken:
-			span = repair{}
-			l.dropped += r.added
-		default:
-			return
-		}
-		l.open = l.open[:len(l.open)-1]
-	}
-}
-
-// offer returns p, a plan that skips some change, together with the merged plan if there is one. s
+// offer returns p, the plan that keeps no later add, together with the merged plan if that differs. s
 // must be the state before the oldest change.
 func (m *merger) offer(p Plan, s *state, nowMs int64) Plan {
 	if !m.stopped {
 		m.endSpan(s)
 	}
-	if m.result == nil || m.result.before.Kind == 0 && !m.result.added {
+	if m.result == nil || m.result.before.Kind == 0 && !m.result.added || p.Skipped == "" && m.result.unexplained {
 		return p
 	}
 	merged := m.plan(p.Have, nowMs)
+	number := p.Want.Number
+	if p.Want.Kind != crdt.KindCounter {
+		number = m.result.before.Number
+	}
+	agree := p.Skipped == "" && p.Action != "" && number == merged.Want.Number
 	switch {
+	case agree && !p.Want.equal(merged.Want): // p restores more than a number, such as the absence of the key
+	case agree && merged.Action != "":
+		return merged
+	case merged.Action != "" && p.Skipped == "":
+		return Plan{Have: p.Have, Want: p.Want, Exists: p.Exists, Skipped: undo.Added, Merged: &merged}
 	case merged.Action != "":
 		p.Skipped, p.Merged = undo.Added, &merged
 	case merged.Skipped == "":

@@ -55,6 +55,66 @@ func TestMergeKeepsLaterAdds(t *testing.T) {
 	})
 }
 
+// Undos select overlapping subsets of adds whose amounts are often equal. Each add is subtracted once. With
+// version 0.5 in the cluster, an undo may revert only the newest ones.
+func TestMergesOfOverlappingSelections(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		r := newReplica(t, 1)
+		r.merge, r.plain = true, rapid.Bool().Draw(t, "plain")
+		choices := []int64{50, 20, 30}
+		if !r.plain {
+			choices = append(choices, -50)
+		}
+		r.do(Unselected, count(100))
+		want, amounts := int64(100), make(map[int64]int64) // by the time of the add; 0 once it is reverted
+		for range rapid.IntRange(1, 5).Draw(t, "rounds") {
+			for _, n := range rapid.SliceOfN(rapid.SampledFrom(choices), 1, 3).Draw(t, "adds") {
+				r.do(Unselected, count(n))
+				amounts[r.nowMs], want = n, want+n
+			}
+			var selected []int64
+			for i, step := range r.steps {
+				r.steps[i].Choice = Unselected
+				if _, isAdd := amounts[step.AtMs]; isAdd && rapid.Bool().Draw(t, "selected") {
+					r.steps[i].Choice, selected = Selected, append(selected, step.AtMs)
+				}
+			}
+			var sum int64
+			for _, at := range selected {
+				sum += amounts[at]
+			}
+			if sum == 0 { // the counter counts as equal
+				selected = nil
+			}
+			p := r.undo()
+			for _, at := range selected {
+				if r.plain && r.number() == want {
+					break
+				}
+				want, amounts[at] = want-amounts[at], 0
+			}
+			if r.number() != want || p.Skipped != "" && !r.plain {
+				t.Fatalf("got %s, skipped for %q; want %d", r, p.Skipped, want)
+			}
+		}
+	})
+}
+
+func TestMergeOfAddBeforeRevertedReset(t *testing.T) {
+	r := newReplica(t, 1)
+	r.merge = true
+	r.do(Unselected, count(100), count(5000))
+	r.do(Selected, reset)
+	r.do(Unselected, count(1))
+	r.undo()
+	r.steps[len(r.steps)-2].Choice = Selected
+	for range 2 {
+		if p := r.undo(); r.number() != 101 || p.Skipped != "" {
+			t.Errorf("got %s, skipped for %q", r, p.Skipped)
+		}
+	}
+}
+
 func TestMerges(t *testing.T) {
 	type writes = []write
 	for name, c := range map[string]struct {

@@ -76,7 +76,8 @@ func Key(live []*crdt.Cell, steps iter.Seq[Step], nowMs int64) Plan {
 		return w.planElements()
 	}
 	p := w.whole.plan(nowMs)
-	if w.merger != nil && p.Skipped == undo.Changed && !w.whole.overtaken() {
+	// The unit compares values, which may be equal by chance after later adds.
+	if w.merger != nil && (p.Skipped == undo.Changed || p.Skipped == "" && w.whole.blocked) && !w.whole.overtaken() {
 		p = w.merger.offer(p, &w.whole.state, nowMs)
 	}
 	p.Skipped = cmp.Or(p.Skipped, w.whole.lateReason())

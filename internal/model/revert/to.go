@@ -45,7 +45,8 @@ func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Remo
 	u := newUnit(live, false)
 	for step := range steps {
 		ch := u.state.resolve(step)
-		if u.state.back(ch); !u.state.isCleanup(ch) {
+		u.state.back(ch)
+		if !u.state.isCleanup(ch) {
 			removed = withRemoved(removed, ch)
 		}
 	}
