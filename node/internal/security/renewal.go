@@ -46,7 +46,7 @@ func (m *Manager) renewLoop(ctx context.Context) {
 		recordsChanged := m.vault.Changed() // subscribe before reading the records, so that no change is missed
 		due, nextCA := m.vault.Identity().Due(m.vault.Now()), m.nextCA()
 		if outdated || due || nextCA != nil {
-			level := m.cluster.Directory.Level() // the last old server may be upgraded during the renewal
+			upgrading := m.dependsOnOldServers() // the last old server may be upgraded during the renewal
 			err := m.renew(ctx, addr.Addr(), nextCA)
 			switch {
 			case ctx.Err() != nil:
@@ -67,8 +67,7 @@ func (m *Manager) renewLoop(ctx context.Context) {
 				}
 				// A member asks again with backoff only while a server may be too old to grant the
 				// names. Read the level again, because a node that has just started knew no server.
-				upgrading := min(level, m.cluster.Directory.Level()) < protocol.SharedNames
-				if outdated = len(missing) > 0 && m.vault.Authority() == nil && upgrading; !outdated {
+				if outdated = len(missing) > 0 && (upgrading || m.dependsOnOldServers()); !outdated {
 					delay = renewCheckInterval
 				}
 			case due || nextCA != nil || m.lacksCertAddr():
@@ -216,4 +215,9 @@ func (m *Manager) adoptExtension(own *trust.Authority, cert *x509.Certificate) (
 		}
 	}
 	return m.vault.Extend(own)
+}
+
+// dependsOnOldServers reports whether this node gets its certificate from servers that may not know the shared names.
+func (m *Manager) dependsOnOldServers() bool {
+	return m.vault.Authority() == nil && m.cluster.Directory.Level() < protocol.SharedNames
 }
