@@ -30,7 +30,7 @@ const (
 // rescue starts a temporary node on the same directory under another name. The
 // temporary node leaves the cluster once every keyspace has synced with a peer.
 func (n *Node) rescue(cause error) {
-	if n.writer == nil || !errors.Is(cause, mesh.ErrNameTaken) || n.cfg.dataDirName != "" || !n.hasUserWrites() {
+	if n.writer == nil || !errors.Is(cause, mesh.ErrNameTaken) || n.cfg.dataDirName != "" || !slices.ContainsFunc(n.replicas.Keyspaces(), hasUserWrites) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), rescueTimeout)
@@ -83,10 +83,7 @@ func (n *Node) awaitSynced(ctx context.Context) error {
 	return nil
 }
 
-// hasUserWrites reports whether any local replica of a user keyspace has ever had a
-// write.
-func (n *Node) hasUserWrites() bool {
-	return slices.ContainsFunc(n.replicas.Keyspaces(), func(ks *keyspace.Keyspace) bool { return !system.IsReadOnly(ks.Name()) && hasWrites(ks) })
-}
+// hasUserWrites reports whether ks is a replica of a user keyspace that has ever had a write.
+func hasUserWrites(ks *keyspace.Keyspace) bool { return !system.IsReadOnly(ks.Name()) && hasWrites(ks) }
 
 func hasWrites(ks *keyspace.Keyspace) bool { return ks.OldestWriter() != 0 }

@@ -40,7 +40,8 @@ func TestBridgeTypesMatchLibrary(t *testing.T) {
 	} {
 		back := reflect.New(reflect.TypeOf(c.ours).Elem()).Interface()
 		convert(t, c.ours, c.theirs, true)
-		if convert(t, c.theirs, back, false); !reflect.DeepEqual(back, c.ours) {
+		convert(t, c.theirs, back, false)
+		if !reflect.DeepEqual(back, c.ours) {
 			t.Errorf("through %T: got %+v, want %+v", c.theirs, back, c.ours)
 		}
 	}

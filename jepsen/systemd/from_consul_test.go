@@ -32,7 +32,8 @@ func (m *migration) runOn(block string, hosts ...*host) {
 		if restarts {
 			m.meshkv.restarting.Store(h)
 		}
-		if h.run(asOperator(block)); restarts {
+		h.run(asOperator(block))
+		if restarts {
 			m.awaitInstances(h, meshkvDNS, "web", 1, 2, 3)
 			m.meshkv.restarting.Store(nil)
 		}

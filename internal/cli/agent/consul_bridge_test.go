@@ -121,7 +121,8 @@ func TestBridgeFollowsConsul(t *testing.T) {
 		h.consul.Reload()
 		h.expect(5*time.Second, "web-1=critical")
 		local, err := h.catalog().Local(t.Context())
-		if h.must(err); local.Instances[0].Host() != "10.9.0.1" {
+		h.must(err)
+		if local.Instances[0].Host() != "10.9.0.1" {
 			t.Errorf("got the address %s, want that of Consul's node", local.Instances[0].Host())
 		}
 		if err := h.catalog().Deregister(t.Context(), "web-1"); !errors.Is(err, client.ErrConflict) {
@@ -129,7 +130,8 @@ func TestBridgeFollowsConsul(t *testing.T) {
 		}
 		h.consul.Deregister("web-1")
 		h.expect(3*time.Second, "web-1=critical", "")
-		if h.expectProblem(""); h.consul.Writes() != 0 {
+		h.expectProblem("")
+		if h.consul.Writes() != 0 {
 			t.Error("the bridge has written to Consul")
 		}
 	})
@@ -249,7 +251,8 @@ func TestBridgeExportsCopies(t *testing.T) {
 	runBridged(t, true, func(t *testing.T, h *bridgedHost) {
 		expectCopy := func(after time.Duration, want string) {
 			t.Helper()
-			if nodetest.Settle(after); h.consul.Status("meshkv:db") != want {
+			nodetest.Settle(after)
+			if h.consul.Status("meshkv:db") != want {
 				t.Fatalf("the copy is %q, want %q", h.consul.Status("meshkv:db"), want)
 			}
 		}
@@ -266,7 +269,8 @@ func TestBridgeExportsCopies(t *testing.T) {
 		}
 		h.must(h.catalog().Deregister(t.Context(), "rds"))
 		h.expect(time.Second, "db=passing web-1=passing")
-		if h.expectProblem(""); h.consul.Writes() > 8 || len(h.consul.IDs("web")) != 1 {
+		h.expectProblem("")
+		if h.consul.Writes() > 8 || len(h.consul.IDs("web")) != 1 {
 			t.Errorf("got %d writes, and the instances %v", h.consul.Writes(), h.consul.IDs("web"))
 		}
 		h.must(h.catalog().SetMaintenance(t.Context(), "db", true, ""))
@@ -278,7 +282,8 @@ func TestBridgeExportsCopies(t *testing.T) {
 		h.expectProblem("is critical only in meshkv")
 		h.must(h.catalog().Deregister(t.Context(), "db"))
 		h.expect(time.Minute, "db=passing web-1=passing")
-		if h.expectProblem(""); !slices.Equal(h.consul.IDs("db"), []string{"db"}) {
+		h.expectProblem("")
+		if !slices.Equal(h.consul.IDs("db"), []string{"db"}) {
 			t.Errorf("got the instances %v", h.consul.IDs("db"))
 		}
 	})

@@ -29,21 +29,20 @@ type consulFlags struct {
 	addr, endpoint, tokenFile, prefix string
 }
 
-func (a *app) getenv(name string) string {
-	value, _ := a.env(name)
-	return value
-}
-
 // consulClient returns a client for the address that the flag or argument with the given name has.
-func (a *app) consulClient(name, addr, tokenFile string) (*consulclient.Client, error) {
-	c, err := consulclient.New(consulclient.Options{Addr: addr, TokenFile: tokenFile, Getenv: a.getenv, Dial: a.sys.Dial, Timeout: a.timeout})
+func consulClient(a *app, name, addr, tokenFile string) (*consulclient.Client, error) {
+	getenv := func(name string) string {
+		value, _ := a.env(name)
+		return value
+	}
+	c, err := consulclient.New(consulclient.Options{Addr: addr, TokenFile: tokenFile, Getenv: getenv, Dial: a.sys.Dial, Timeout: a.timeout})
 	if err != nil {
 		return nil, usererr.Usagef("%s: %v", name, err)
 	}
 	return c, nil
 }
 
-func (a *app) compareConsulCommand() *cobra.Command {
+func compareConsulCommand(a *app) *cobra.Command {
 	var o consulFlags
 	cmd := &cobra.Command{
 		Use:   "compare-consul [--prefix P --endpoint ADDR]",
@@ -58,14 +57,14 @@ func (a *app) compareConsulCommand() *cobra.Command {
 			if cmd.Flags().Changed("prefix") != (o.endpoint != "") {
 				return usererr.Usagef("to compare keys, pass both --prefix and --endpoint, which is the address in the agent's --consul")
 			}
-			r, err := a.compareConsul(cmd.Context(), o)
+			r, err := o.compare(cmd.Context(), a)
 			if err == nil && len(r.Differences) > 0 && wait.Sleep(cmd.Context(), consulSettleTime) == nil {
-				r, err = a.compareConsul(cmd.Context(), o)
+				r, err = o.compare(cmd.Context(), a)
 			}
 			if err != nil {
 				return adviseOnConsulToken(err, `read agent_prefix "", node_prefix "" and service_prefix "" in Consul, and the keys in both systems`)
 			}
-			return a.printConsulReport(r, o.endpoint != "")
+			return printConsulReport(a, r, o.endpoint != "")
 		},
 	}
 	f := cmd.Flags()
@@ -77,8 +76,9 @@ func (a *app) compareConsulCommand() *cobra.Command {
 	return a.clientFlagsWithTimeout(cmd, 30*time.Second, "give up when an agent does not answer for this long; 0 never gives up")
 }
 
-func (a *app) compareConsul(ctx context.Context, o consulFlags) (r consulcompare.Report, err error) {
-	consul, err := a.consulClient("--consul-addr", cmp.Or(o.addr, a.getenv("CONSUL_HTTP_ADDR"), "127.0.0.1:8500"), o.tokenFile)
+func (o consulFlags) compare(ctx context.Context, a *app) (r consulcompare.Report, err error) {
+	fromEnv, _ := a.env("CONSUL_HTTP_ADDR")
+	consul, err := consulClient(a, "--consul-addr", cmp.Or(o.addr, fromEnv, "127.0.0.1:8500"), o.tokenFile)
 	if err != nil {
 		return r, err
 	}
@@ -99,7 +99,7 @@ func (a *app) compareConsul(ctx context.Context, o consulFlags) (r consulcompare
 		r.NoteKeys(ctx, consul)
 		return r, nil
 	}
-	endpoint, err := a.consulClient("--endpoint", o.endpoint, o.tokenFile)
+	endpoint, err := consulClient(a, "--endpoint", o.endpoint, o.tokenFile)
 	if err != nil {
 		return r, err
 	}
@@ -115,7 +115,7 @@ func adviseOnConsulToken(err error, needs string) error {
 	return err
 }
 
-func (a *app) printConsulReport(r consulcompare.Report, withKeys bool) (err error) {
+func printConsulReport(a *app, r consulcompare.Report, withKeys bool) (err error) {
 	switch {
 	case a.output == formatJSON:
 		err = a.printJSON(r)
@@ -143,7 +143,7 @@ func (a *app) printConsulReport(r consulcompare.Report, withKeys bool) (err erro
 	return err
 }
 
-func (a *app) copyConsulCommand() *cobra.Command {
+func copyConsulCommand(a *app) *cobra.Command {
 	var (
 		o         consulcompare.CopyOptions
 		tokenFile string
@@ -162,12 +162,12 @@ func (a *app) copyConsulCommand() *cobra.Command {
 			if !cmd.Flags().Changed("prefix") {
 				return usererr.Usagef("pass --prefix with the keys of one application, or --prefix '' for all keys")
 			}
-			from, err := a.consulClient("FROM", args[0], tokenFile)
+			from, err := consulClient(a, "FROM", args[0], tokenFile)
 			if err != nil {
 				return err
 			}
 			defer from.Close()
-			to, err := a.consulClient("TO", args[1], tokenFile)
+			to, err := consulClient(a, "TO", args[1], tokenFile)
 			if err != nil {
 				return err
 			}
@@ -191,7 +191,7 @@ func (a *app) copyConsulCommand() *cobra.Command {
 			if err != nil {
 				return adviseOnConsulToken(err, "read all the keys at FROM, without a deny rule, and read and write them at TO")
 			}
-			return a.printConsulCopy(r)
+			return printConsulCopy(a, r)
 		},
 	}
 	f := cmd.Flags()
@@ -205,7 +205,7 @@ func (a *app) copyConsulCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) printConsulCopy(r consulcompare.CopyResult) (err error) {
+func printConsulCopy(a *app, r consulcompare.CopyResult) (err error) {
 	if r.Extra > 0 {
 		a.note(fmt.Sprintf("TO keeps %s that FROM does not have; pass --prune to delete such keys", display.Keys(r.Extra)))
 	}

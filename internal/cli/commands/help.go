@@ -39,7 +39,7 @@ func (a *app) addCommands(root *cobra.Command) {
 	add("types", "Data types (CRDTs, in eventual keyspaces)",
 		a.counterCommand(), a.setCommand(), a.mapCommand(), a.flagCommand(), a.logCommand(), a.boundedCommand(), a.updateCommand())
 	add("data", "Back up and move data", a.backupCommand(), a.restoreCommand(), a.salvageCommand(), a.exportCommand(), a.importCommand(), a.copyRedisCommand(),
-		a.compareConsulCommand(), a.copyConsulCommand())
+		compareConsulCommand(a), copyConsulCommand(a))
 	add("net", "Connect containers", a.netCommand())
 	add("cluster", "Change a cluster",
 		a.joinTokenCommand(), a.leaveCommand(), a.forceLeaveCommand(), a.votersCommand(), a.decommissionCommand(), a.reloadCommand(), a.recoverCommand())

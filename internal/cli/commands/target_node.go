@@ -51,8 +51,10 @@ func (a *app) resolveAddr(addrSet bool) error {
 	if err := a.readAccessToken(); err != nil {
 		return err
 	}
-	if err := a.readCAFile(); err != nil {
-		return err
+	if _, err := trust.SuppliedAccessToken(a.accessToken); err == nil && a.caFile != "" { // a generated token names its CA
+		if a.rootCAs, err = readCAFile(a.caFile); err != nil {
+			return err
+		}
 	}
 	switch {
 	case addrSet && a.accessToken == "" && strings.Contains(a.addr, "https://"):
@@ -174,20 +176,17 @@ func looksLikeSecret(arg string) bool {
 	return err == nil && !strings.ContainsAny(arg, `/\.`)
 }
 
-// readCAFile loads --ca-file, if the access token is a supplied secret.
-func (a *app) readCAFile() error {
-	if _, err := trust.SuppliedAccessToken(a.accessToken); err != nil || a.caFile == "" {
-		return nil
-	}
-	text, err := textfile.ReadFile(a.caFile)
+// readCAFile returns the certificates in --ca-file.
+func readCAFile(path string) (*x509.CertPool, error) {
+	text, err := textfile.ReadFile(path)
 	if err != nil {
-		return usererr.Usagef("--ca-file: %v", err)
+		return nil, usererr.Usagef("--ca-file: %v", err)
 	}
-	a.rootCAs = x509.NewCertPool()
-	if !a.rootCAs.AppendCertsFromPEM(text) {
-		return usererr.Usagef("--ca-file %s: the file has no certificate; 'meshkv ca show' on a node prints the cluster's", a.caFile)
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(text) {
+		return nil, usererr.Usagef("--ca-file %s: the file has no certificate; 'meshkv ca show' on a node prints the cluster's", path)
 	}
-	return nil
+	return pool, nil
 }
 
 // probeSocket returns the absolute path of the Unix socket in the data directory dir,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/trust"
 )
 
 // An administrator is a connection that can manage the clients, tokens and CA of a
@@ -94,7 +96,7 @@ func (a *app) tokenCommand() *cobra.Command {
 			}
 			if cmd.Flags().Changed("secret-file") {
 				var err error
-				if change.Secret, err = a.readSecret(secretFile); err != nil {
+				if change.Secret, err = readSecret(secretFile, a.stdin); err != nil {
 					return err
 				}
 				if change.Secret == args[0] {
@@ -138,9 +140,9 @@ func (a *app) tokenCommand() *cobra.Command {
 
 // readSecret returns the secret in a file, or in stdin if path is "-". Errors omit the path, in
 // case the user has passed the secret in its place.
-func (a *app) readSecret(path string) (string, error) {
+func readSecret(path string, stdin io.Reader) (string, error) {
 	const limit = 4096 // more than a server accepts
-	in := a.stdin
+	in := stdin
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
@@ -215,8 +217,8 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 	if change.Undo && err != nil && strings.Contains(err.Error(), `unknown field "undo"`) {
 		err = fmt.Errorf("%w: the server runs version 0.4 or earlier, which has no --undo; use --addr to choose an upgraded one", client.ErrBadRequest)
 	}
-	if change.Secret != "" && err != nil && strings.Contains(err.Error(), `unknown field "secret"`) {
-		err = fmt.Errorf("%w: the server runs version 0.5 or earlier, which has no --secret-file; upgrade every member first", client.ErrNotUpgraded)
+	if _, weak := trust.SuppliedAccessToken(change.Secret); weak == nil && errors.Is(err, client.ErrBadRequest) {
+		err = fmt.Errorf("%w; if the server runs version 0.5 or earlier, upgrade every member before you use --secret-file", err)
 	}
 	if err != nil {
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)

@@ -92,12 +92,12 @@ func TestSuppliedSecretAtEveryEndpoint(t *testing.T) {
 
 // trustingClient returns an HTTP client without a certificate that trusts the CA in a file.
 func trustingClient(t *testing.T, bed *testbed, caFile string) *http.Client {
-	a := &app{accessToken: consulSecret, caFile: caFile}
-	if err := a.readCAFile(); err != nil {
+	rootCAs, err := readCAFile(caFile)
+	if err != nil {
 		t.Fatal(err)
 	}
 	web := bed.operator.machine.HTTPClient()
-	web.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: a.rootCAs}
+	web.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: rootCAs}
 	return web
 }
 
@@ -117,12 +117,12 @@ func TestSuppliedSecretVerifiesTheNode(t *testing.T) {
 		wantResult(t, bed.meshkv("members", "--addr", server.http, "--token-file", writeFile(t, truncated)), codeUsage, "truncated")
 		wantResult(t, bed.meshkv("ca", "show", "--addr", server.http, "--token-file", file), codeUsage, "on a node")
 
-		a := &app{accessToken: consulSecret, caFile: caOf(server)}
-		if err := a.readCAFile(); err != nil {
+		rootCAs, err := readCAFile(caOf(server))
+		if err != nil {
 			t.Fatal(err)
 		}
-		_, err := client.Dial(t.Context(), "other.example:7951", &client.DialOptions{
-			AccessToken: consulSecret, RootCAs: a.rootCAs,
+		_, err = client.Dial(t.Context(), "other.example:7951", &client.DialOptions{
+			AccessToken: consulSecret, RootCAs: rootCAs,
 			DialTo: func(ctx context.Context, _ string) (net.Conn, error) { return bed.operator.DialAPI(ctx, server.http) },
 		})
 		if !errors.Is(err, client.ErrDenied) || !strings.Contains(err.Error(), "from the node's certificate") {

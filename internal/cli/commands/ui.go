@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -139,16 +140,16 @@ func (a *app) httpClient(host string) (*http.Client, string, error) {
 		return &http.Client{Transport: t}, "http://" + strings.TrimPrefix(host, "https://"), nil
 	}
 	var err error
-	t.TLSClientConfig, err = a.tlsConfig()
+	t.TLSClientConfig, err = tokenTLSConfig(a.accessToken, a.rootCAs)
 	return &http.Client{Transport: t}, "https://" + strings.TrimPrefix(host, "https://"), err
 }
 
-// tlsConfig returns the configuration with which an HTTP client presents the access token.
-func (a *app) tlsConfig() (*tls.Config, error) {
-	if token, err := trust.SuppliedAccessToken(a.accessToken); err == nil {
-		return token.DialVerified(a.rootCAs, time.Now, "http/1.1")
+// tokenTLSConfig returns the configuration with which an HTTP client presents the access token.
+func tokenTLSConfig(accessToken string, rootCAs *x509.CertPool) (*tls.Config, error) {
+	if token, err := trust.SuppliedAccessToken(accessToken); err == nil {
+		return token.DialVerified(rootCAs, time.Now, "http/1.1")
 	}
-	token, err := trust.ParseAccessToken(a.accessToken)
+	token, err := trust.ParseAccessToken(accessToken)
 	if err != nil {
 		return nil, usererr.Usagef("the access token: %v", err)
 	}

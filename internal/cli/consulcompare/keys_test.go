@@ -49,7 +49,8 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPut:
 		value, _ := io.ReadAll(r.Body)
 		flags, _ := strconv.ParseUint(r.URL.Query().Get("flags"), 10, 64)
-		if s.pairs[key] = (consulclient.Pair{Key: key, Value: value, Flags: flags}); s.onPut != nil {
+		s.pairs[key] = consulclient.Pair{Key: key, Value: value, Flags: flags}
+		if s.onPut != nil {
 			s.onPut()
 		}
 	case listing && !s.denied && len(s.pairs) > 0:

@@ -134,7 +134,8 @@ func (e *Exporter) report(ctx context.Context, p copyPlan) {
 	for _, id := range slices.Sorted(maps.Keys(e.writes)) {
 		if err := e.writes[id].err; err != nil {
 			cause = fmt.Sprintf("this node cannot update the service %q at its Consul agent: %s", id, display.OneLine(err.Error()))
-			if fix = "change the registration at meshkv, so that Consul accepts it"; errors.Is(err, consulclient.ErrDenied) {
+			fix = "change the registration at meshkv, so that Consul accepts it"
+			if errors.Is(err, consulclient.ErrDenied) {
 				fix = `give the bridge's token write permission on service_prefix ""`
 			}
 			break

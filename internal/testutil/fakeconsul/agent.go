@@ -92,7 +92,8 @@ func (a *Agent) SetMaintenance(id string, on bool) {
 		check.CheckID = "_node_maintenance"
 	}
 	a.locked(func() {
-		if delete(a.checks, check.CheckID); on {
+		delete(a.checks, check.CheckID)
+		if on {
 			a.checks[check.CheckID] = check
 		}
 	})
@@ -172,7 +173,8 @@ func (a *Agent) serve(w http.ResponseWriter, r *http.Request) {
 	a.locked(func() {
 		path := strings.TrimPrefix(r.URL.Path, "/v1/agent/")
 		var result any
-		if a.expire(); r.Method == http.MethodGet {
+		a.expire()
+		if r.Method == http.MethodGet {
 			result, status = a.read(path)
 		} else {
 			status = a.write(path, body.Registration, body.Status)
