@@ -136,7 +136,7 @@ func (r *Replicator) handleSummary(l *link, s summaryMessage) {
 		}
 		l.rounds.Equal()
 		l.have.Clear()
-		if receipt.Redundant {
+		if receipt.Redundant && !l.skew.IsLarge() { // otherwise the peer needs our summaries to measure it
 			l.summaries.PostponeIdle(r.nextIdleSummary(l))
 		}
 		return

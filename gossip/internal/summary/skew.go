@@ -27,6 +27,9 @@ func (s *Skew) Offset() (offset, age time.Duration) {
 	return s.offset, time.Duration(s.sampledAt - s.changedAt)
 }
 
+// IsLarge reports whether the clocks differ by more than the estimate's usual error.
+func (s *Skew) IsLarge() bool { return s.offset.Abs() > minQueueing }
+
 // Update takes the wall clock of a summary, in Unix milliseconds, and the local one in nanoseconds.
 //
 // The offset is at least the difference between wallMs and our clock, and exceeds it by the
