@@ -13,6 +13,9 @@ type ledger struct {
 	// Each add that such a repair has touched is in one of these sets. A reverted add stays so. A restored one is
 	// removed again if it was itself a mistake.
 	reverted, restored, removed reversal.Set
+	// disputed has the adds that one repair has restored, and a later one has reverted. If a mistake has removed such
+	// an add, it is doubtful: the later repair may have been meant for the add, or for the earlier repair.
+	disputed, doubtful reversal.Set
 	// unexplained is set by a repair that does not name its adds, such as one by version 0.5.
 	unexplained bool
 }
@@ -36,15 +39,17 @@ func (l *ledger) noteRepair(gained, lost reversal.Set, change int64) {
 	all := touched.Union(gained).Union(lost)
 	isNamed := gained.Sum().Net()-lost.Sum().Net() == change && len(gained.Filter(isPlainRepair)) == 0
 	if !isNamed || all.Limited().Sum() != all.Sum() {
-		l.unexplained = l.unexplained || change != 0
+		l.unexplained = true
 		return
 	}
 	l.repaired += change
+	l.disputed = l.disputed.Union(gained.Intersect(l.reverted))
 	l.reverted, l.restored = l.reverted.Union(lost.Without(touched)), l.restored.Union(gained.Without(touched))
 }
 
 // noteMistake takes a span of selected changes, so that what a repair has already done about them is not done twice.
 func (l *ledger) noteMistake(gained, lost reversal.Set) {
+	l.doubtful = l.doubtful.Without(gained).Union(lost.Intersect(l.disputed))
 	l.repaired += gained.Intersect(l.reverted.Union(l.removed)).Sum().Net() - lost.Intersect(l.reverted.Union(l.restored)).Sum().Net()
 	l.restored, l.removed = l.restored.Without(gained).Union(l.removed.Intersect(lost)), l.removed.Without(lost).Union(l.restored.Intersect(gained))
 }

@@ -49,6 +49,7 @@ type mergeResult struct {
 	adds        reversal.Totals // including the effect of repairs
 	added       bool            // there was an unselected add
 	unexplained bool            // some repair may have reverted the mistakes, or the adds
+	doubtful    bool            // see ledger.doubtful
 	expireMs    int64
 }
 
@@ -76,7 +77,7 @@ func (m *merger) back(ch change, s *state) {
 	}
 	next := roleOf(ch, before.heads)
 	// A span of several mistakes would hide an add that one has made, the next has removed, and a repair has restored.
-	if (next != m.role || next == roleMistake && len(m.ledger.restored) > 0) && !m.stopped {
+	if (next != m.role || next == roleMistake && len(m.ledger.restored)+len(m.ledger.disputed) > 0) && !m.stopped {
 		m.endSpan(s)
 	}
 	m.stopped = m.stopped || next == roleNone || ch.former
@@ -123,6 +124,7 @@ func (m *merger) noteDeleted(ch change) {
 		returned := l.appeared.Intersect(withRemoved(reversal.Removed{}, ch).Deleted)
 		sum := returned.Sum()
 		l.adds, l.appeared = reversal.Totals{l.adds[0] - sum[0], l.adds[1] - sum[1]}, l.appeared.Without(returned)
+		l.noteMistake(returned, nil)
 		m.revertAdds(returned, nil)
 	}
 }
@@ -152,6 +154,8 @@ func (m *merger) endSpan(s *state) {
 			// Any other change is a repair whose author anti-entropy has dropped, or a restore.
 			l.noteRepair(gained.Without(added), lost, change-added.Sum().Net())
 		}
+	case m.role == roleRepair && len(m.after.counter.Totals.Without(before.counter.Totals)) > 0: // it has added an amount
+		l.unexplained = true
 	case m.role == roleRepair:
 		l.noteRepair(gained, lost, change)
 	default:
@@ -160,7 +164,7 @@ func (m *merger) endSpan(s *state) {
 	}
 	m.after, m.stopped = before, !ok
 	if ok && m.role == roleMistake {
-		m.result = &mergeResult{before: before, goal: m.goal, adds: l.adds.Plus(reversal.TotalsOf(l.repaired)), added: l.added, unexplained: l.unexplained, expireMs: m.expireMs}
+		m.result = &mergeResult{before: before, goal: m.goal, adds: l.adds.Plus(reversal.TotalsOf(l.repaired)), added: l.added, unexplained: l.unexplained, doubtful: len(l.doubtful) > 0, expireMs: m.expireMs}
 		m.result.goal.AsOf = cmp.Or(before.asOf, before.counter.AsOf(uint64(crdt.HLCAt(m.oldestMs))))
 	}
 }
@@ -224,7 +228,7 @@ func (m *merger) plan(have Value, nowMs int64) Plan {
 		p.Skipped = undo.Changed
 	}
 	switch {
-	case !fits, passed(r.before.Deadline, cmp.Or(r.expireMs, nowMs)):
+	case !fits, r.doubtful, passed(r.before.Deadline, cmp.Or(r.expireMs, nowMs)):
 		p.Skipped = undo.Changed
 	case have.equal(want):
 	case r.unexplained:

@@ -115,6 +115,77 @@ func TestMergeOfAddBeforeRevertedReset(t *testing.T) {
 	}
 }
 
+// Version 0.5 undoes an add with the opposite add.
+func TestMergeAfterUndoByOldVersion(t *testing.T) {
+	r := newReplica(t, 1)
+	r.merge = true
+	r.do(Unselected, count(100))
+	r.do(Selected, count(50))
+	r.do(Unselected, count(-50))
+	r.steps[0].ByUndo = true
+	r.undo()
+	if r.number() != 100 {
+		t.Errorf("got %s", r)
+	}
+}
+
+func TestMergeAfterPlainRepairsThatCancelOut(t *testing.T) {
+	r := newReplica(t, 1)
+	r.merge, r.plain = true, true
+	r.do(Unselected, count(100), count(50))
+	r.do(Selected, count(-50))
+	r.undo()
+	r.steps[1].Choice, r.steps[2].Choice = Unselected, Selected
+	for range 2 {
+		r.undo()
+		if r.number() != 100 {
+			t.Errorf("got %s", r)
+		}
+	}
+}
+
+func TestRepeatedMergeOfAddThatOutlastsDelete(t *testing.T) {
+	r, writer := newReplica(t, 1), newReplica(t, 2)
+	r.merge = true
+	for i, choice := range []Choice{Unselected, Selected} {
+		writer.do(Unselected, count([]int64{100, 1000}[i]))
+		r.receive(choice, writer)
+	}
+	r.do(Selected, del)
+	writer.do(Unselected, count(1))
+	r.receive(Unselected, writer)
+	for range 2 {
+		if p := r.undo(); r.number() != 101 || p.Skipped != "" {
+			t.Errorf("got %s, skipped for %q", r, p.Skipped)
+		}
+	}
+}
+
+// The history does not tell whether the last repair has reverted the add, or the repair that has restored it.
+func TestMergeListsResetWhoseUndoWasReverted(t *testing.T) {
+	r := newReplica(t, 1)
+	r.merge = true
+	r.do(Unselected, count(100))
+	r.do(Selected, reset)
+	r.do(Unselected, count(1))
+	r.undo()
+	r.do(Unselected, count(1))
+	selectOnly := func(isSelected func(i int) bool) {
+		for i := range r.steps {
+			r.steps[i].Choice = Unselected
+			if isSelected(i) {
+				r.steps[i].Choice = Selected
+			}
+		}
+	}
+	selectOnly(func(i int) bool { return r.steps[i].ByUndo })
+	r.undo()
+	selectOnly(func(i int) bool { return i == len(r.steps)-2 })
+	if p := r.undo(); r.number() != 2 || p.Skipped != undo.Changed {
+		t.Errorf("got %s, skipped for %q", r, p.Skipped)
+	}
+}
+
 func TestMerges(t *testing.T) {
 	type writes = []write
 	for name, c := range map[string]struct {
