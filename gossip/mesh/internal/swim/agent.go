@@ -79,6 +79,8 @@ type Links interface {
 	Vouches(member Address) bool
 	// IgnoresProbe reports whether a missing ack from the named member would prove nothing.
 	IgnoresProbe(name string) bool
+	// SendToPeer sends a packet over the link to the named member, if there is one.
+	SendToPeer(packet []byte, name string)
 	// SendToAnyPeer sends a packet over one active link, but not to the named member.
 	SendToAnyPeer(packet []byte, except string)
 	// Flood sends an update over the links. The argument about names the member that the

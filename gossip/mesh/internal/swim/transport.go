@@ -33,7 +33,7 @@ func (a *Agent) HandlePacket(b []byte, from net.Addr, at time.Time) {
 		return
 	}
 	b = bytes.Clone(b)
-	a.demoteEarlyDeaths(b, at)
+	a.handleAccusations(b, at)
 	a.enqueue(&memberlist.Packet{Buf: b, From: from, Timestamp: at})
 }
 

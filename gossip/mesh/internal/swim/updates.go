@@ -9,7 +9,7 @@ import (
 
 // SWIM assumes that every member reaches most others. A member that does not will suspect
 // healthy members, miss their refutations, and declare them dead. In this file, flood delivers
-// the suspicion and its refutation, and demoteEarlyDeaths keeps the other members from
+// the suspicion and its refutation, and handleAccusations keeps the other members from
 // believing a premature report.
 
 // flood sends the membership updates in packet b over the links, if the rules call for it.
@@ -85,9 +85,12 @@ func (a *Agent) trackUpdates(name string, isMember bool) {
 	}
 }
 
-// demoteEarlyDeaths records the accusations in packet b. It rewrites a report of a death to a
+// handleAccusations records the accusations in packet b. It rewrites a report of a death to a
 // suspicion, in place, unless the member has had time to refute one.
-func (a *Agent) demoteEarlyDeaths(b []byte, now time.Time) {
+//
+// It also sends a new accusation to the member itself, if that is a neighbor. memberlist's queue can lose
+// the message at all neighbors at once, because their queues have the same contents.
+func (a *Agent) handleAccusations(b []byte, now time.Time) {
 	if isCorrupt(b) {
 		return
 	}
@@ -100,10 +103,13 @@ func (a *Agent) demoteEarlyDeaths(b []byte, now time.Time) {
 		}
 		id := xxhash.Sum64String(report.Node)
 		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.accusations.Note(now, id, report.Incarnation)
+		isNew := a.accusations.Note(now, id, report.Incarnation)
 		if message[0] == deadType && !a.accusations.BelievesDeath(now, id, report.Incarnation) {
 			message[0], changed = suspectType, true
+		}
+		a.mu.Unlock()
+		if isNew {
+			a.host.SendToPeer(message, report.Node)
 		}
 	})
 	if changed {
