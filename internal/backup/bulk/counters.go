@@ -60,6 +60,7 @@ func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []
 	} else if err != nil {
 		return nil, err
 	}
+	s.merger.WarnOfPlainCounters(page.Undo)
 	s.incomplete = s.incomplete || page.Gap != ""
 	if s.incomplete && slices.ContainsFunc(batch, func(w *repair.Write) bool { return !w.Exists }) {
 		s.warn(ctx)
@@ -119,5 +120,14 @@ func (s *counters) warn(ctx context.Context) {
 	if len(away) > 0 {
 		s.merger.Conn.Notef("warning: %s: the history is unavailable or incomplete, so a deleted counter may end up too high if %s has added to it while unreachable; "+
 			"to correct that, repeat the command once all nodes are back; a restore then needs --wins backup", s.merger.Name(), strings.Join(away, " or "))
+	}
+}
+
+// WarnOfPlainCounters warns once if r repairs a counter in a way that a repair by an unreachable node would add to.
+func (t *Target) WarnOfPlainCounters(r *undo.Result) {
+	if r.PlainCounters && len(r.Unreachable) > 0 && !t.warnedOfCounters {
+		t.warnedOfCounters = true
+		t.Conn.Notef("warning: %s: a member runs a version before 0.6, so repairs of a counter on both sides of a partition add up; "+
+			"do not repair these counters at %s too", t.Name(), display.Printable(strings.Join(r.Unreachable, " or ")))
 	}
 }

@@ -24,7 +24,8 @@ type Target struct {
 	// Flagged is true for an eventual keyspace whose keys are read and written with their Consul flags.
 	Flagged bool
 
-	flags consulmount.Flags // as of the last listing, if Flagged is true
+	flags            consulmount.Flags // as of the last listing, if Flagged is true
+	warnedOfCounters bool              // see WarnOfPlainCounters
 }
 
 // Open opens the named keyspace, which may be strong or eventual. It does not create a

@@ -22,8 +22,8 @@ type Elements struct {
 	gaps []Gap
 }
 
-// Split starts again at the present, and calls see for each step of the key. Afterward, t has the
-// cells at the time of the query, except for the elements, which the result has.
+// Split starts again at the present, and calls see for each of [Timeline.Writes]. Afterward, t has
+// the cells at the time of the query, except for the elements, which the result has.
 func (t *Timeline) Split(ctx context.Context, see func(Step)) (*Elements, error) {
 	t.scan.sorter.merge() // returns to the key's first item
 	*t = t.scan.timeline(t.Key, t.Live, t.allGaps)
@@ -41,8 +41,11 @@ func (t *Timeline) Split(ctx context.Context, see func(Step)) (*Elements, error)
 	e.scan.elements, e.scan.erasures = e, t.scan.erasures
 	s := splitter{timeline: t, byPath: &e.scan.sorter, byDot: sorter{dir: e.scan.sorter.dir, order: byKey}}
 	defer s.byDot.close()
-	for step, ok := t.Back(); ok && ctx.Err() == nil; step, ok = t.Back() {
-		see(step)
+	r := writeReader{timeline: t}
+	for step, ok := r.back(); ok && ctx.Err() == nil; step, ok = r.back() {
+		for _, w := range r.writes {
+			see(w)
+		}
 		s.add(step)
 	}
 	s.join()
@@ -93,7 +96,7 @@ func (s *splitter) add(step Step) {
 	if step.Unrecorded { // the timeline of each element infers its own
 		return
 	}
-	r := record{at: step.AtMs, flags: step.flags, delay: step.recordDelay, revision: step.Revision, writer: step.Writer, author: step.Author}
+	r := record{at: step.AtMs, flags: step.flags, delay: step.recordDelay, revision: step.Revision, writer: step.recordWriter, author: step.Author}
 	encode := func(e *encoder) { e.record(&r) }
 	for i, c := range step.Removed {
 		if isElement(c) {

@@ -23,9 +23,26 @@ type Step struct {
 	// step has only the added cells that are still known.
 	Unrecorded bool
 
-	flags       uint64 // see record.flags
-	recordDelay int64  // see record.delay
-	delay       int64  // of this key alone; set by Back
+	flags        uint64   // see record.flags
+	recordWriter crdt.Inc // see record.writer
+	recordDelay  int64    // see record.delay
+	delay        int64    // of this step alone; set by date
+}
+
+// Reconciled reports whether s has come from anti-entropy, which omits the cells that were replaced meanwhile.
+func (s *Step) Reconciled() bool { return s.Author.Node == "" && s.Revision == 0 && !s.Unrecorded }
+
+// Undated reports whether s is a delete that may have been made at any time from MadeMs to AtMs.
+func (s *Step) Undated() bool {
+	return len(s.Added) == 0 && s.Author.Node == "" && s.flags&flagUndated != 0
+}
+
+// date sets s.delay, given a timestamp that s does not precede, or 0.
+func (s *Step) date(written crdt.HLC) {
+	s.delay = s.recordDelay
+	if written != 0 {
+		s.delay = min(s.delay, s.AtMs-written.WallMs())
+	}
 }
 
 // MadeMs returns when s was made, by its writer's clock. Anti-entropy does not carry the time of a
@@ -41,7 +58,7 @@ func (s *Step) MadeMs() int64 {
 func (s *Step) MadeBefore(atMs int64) bool { return s.MadeMs() < min(atMs, s.AtMs-lateMs) }
 
 func stepOf(p Position, r *record) Step {
-	s := Step{Position: p, AtMs: r.at, Author: r.author, Writer: r.writer, Revision: r.revision, Removed: r.removed, flags: r.flags, recordDelay: r.delay}
+	s := Step{Position: p, AtMs: r.at, Author: r.author, Writer: r.writer, Revision: r.revision, Removed: r.removed, flags: r.flags, recordWriter: r.writer, recordDelay: r.delay}
 	for _, id := range r.added {
 		s.Added = append(s.Added, id.dot)
 	}
@@ -200,10 +217,7 @@ func (t *Timeline) Back() (Step, bool) {
 			newest = max(newest, c.HLC)
 		}
 	}
-	s.delay = s.recordDelay
-	if newest != 0 {
-		s.delay = min(s.delay, s.AtMs-newest.WallMs())
-	}
+	s.date(newest)
 	return s, true
 }
 

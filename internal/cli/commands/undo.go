@@ -40,7 +40,7 @@ func (a *app) undoCommand() *cobra.Command {
 			"It skips and lists the keys that have changed since, and never touches a lock. It also skips logs, bounded counters,\n" +
 			"pushes of 'meshkv files', expired values, and values that are bound to a node or a lease session. In an eventual\n" +
 			"keyspace, it replaces only the selected versions: a write that has not arrived yet survives as a concurrent value.\n" +
-			"It also skips and lists a write that was made before --since, and only arrived later.\n\n" +
+			"It also skips and lists a write that was made before --since or --until, and only arrived after that time.\n\n" +
 			"If the history has a gap, or does not say who made a change, the command reverts what it can and exits with code 1.",
 		Example: "  meshkv undo config/app/ --since 10m --deletes --dry-run\n  meshkv undo config --since 14:05 --until 14:07 --client deploy\n" +
 			"  meshkv undo config/greeting --exact --since 1h",
@@ -69,7 +69,7 @@ func (a *app) undoCommand() *cobra.Command {
 	f.BoolVar(&o.Request.OneKey, "exact", false, "select only the key PREFIX, and no longer keys")
 	f.BoolVar(&o.Request.NXKeys, "nx-keys", false, nxKeysUsage)
 	f.BoolVar(&o.Request.Merge, "merge", false, "also revert the changes of a counter that has been added to since, and keep those adds")
-	f.BoolVar(&o.Request.Late, "late", false, "also select the changes that arrived after --since, but were made before it by their node's clock")
+	f.BoolVar(&o.Request.Late, "late", false, "also select the changes that arrived after --since or --until, but were made before it by their node's clock")
 	f.BoolVar(&o.DryRun, "dry-run", false, "only show the plan")
 	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys", "merge", "late")
@@ -81,6 +81,9 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 	if !plan.UndoTo.IsZero() && plan.Client != "" {
 		advice := fmt.Sprintf("to undo this, run: meshkv undo %s --since %s --client %s",
 			o.Address(), display.ShellQuote(plan.Moment(plan.UndoTo)), display.ShellQuote(plan.Client))
+		if !plan.Strong { // a later change from anti-entropy has no client, and so might be selected
+			advice += " --until " + display.Timestamp(plan.Ended)
+		}
 		if o.Request.Merge { // the writer that made this necessary is probably still adding
 			advice += " --merge"
 		}
@@ -88,8 +91,12 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():
+		since := plan.Moment(plan.To)
+		if o.Request.Late && o.Since.Node == "" { // naming the node would omit the overdue changes
+			since = display.Timestamp(plan.To)
+		}
 		fmt.Fprintf(a.stderr, "meshkv: the undo has stopped partway; to finish it, repeat the command with --since %s --until %s\n",
-			display.ShellQuote(plan.Moment(plan.To)), display.Timestamp(cmp.Or(plan.Until, plan.Planned)))
+			display.ShellQuote(since), display.Timestamp(cmp.Or(plan.Until, plan.Planned)))
 		fallthrough
 	case err != nil:
 		return fmt.Errorf("undo: %w", err)
@@ -163,6 +170,10 @@ func (a *app) notePlan(p transfer.Plan) {
 	a.notePast(past)
 	if !p.Until.IsZero() {
 		fmt.Fprintf(a.stderr, "meshkv: selecting the changes until %s\n", display.Timestamp(p.Until))
+	}
+	if p.Indirect > 0 {
+		fmt.Fprintf(a.stderr, "meshkv: changes of %s have reached node %s late, so it may lack values that were overwritten meanwhile; "+
+			"to use the history of a node that was connected to the writer, pass --since TIME@NODE\n", display.Keys(p.Indirect), display.Printable(p.Node))
 	}
 	if p.AtStart > 0 {
 		fmt.Fprintf(a.stderr, "meshkv: the rollback keeps %s made at that time; to revert them too, use --to %s\n", display.Plural(p.AtStart, "change"), p.Moment(p.To.Add(-time.Millisecond)))

@@ -21,8 +21,10 @@ import (
 const (
 	// roomTimeout is how long a full node gets to free the memory of the keys that an undo has deleted.
 	roomTimeout = 30 * time.Second
-	retryDelay  = 100 * time.Millisecond
-	barWidth    = 20
+	// endSlack covers the drift of a clock during an undo, and a write whose outcome is not known yet.
+	endSlack   = time.Second
+	retryDelay = 100 * time.Millisecond
+	barWidth   = 20
 )
 
 var errV04 = &usererr.Error{Cause: client.ErrNotUpgraded, Text: "the target node, or those that keep the history, run version 0.4; upgrade them, or use 'meshkv keyspace rollback'"}
@@ -122,6 +124,7 @@ type undoer struct {
 	request undo.Request
 	bounded bool          // the user has given the period an end
 	skew    time.Duration // of the clock of the node that has the history, rounded down
+	maxSkew time.Duration // the same, rounded up
 
 	sparesMoves bool   // as in undo.Result
 	movedFrom   string // as in undo.Result
@@ -136,6 +139,8 @@ func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (
 		err = errV04
 	} else if flag := newFlag(u.request); flag != "" && !u.request.Pinned && errors.Is(err, client.ErrBadRequest) {
 		err = fmt.Errorf("%w (%s needs version 0.6 at the target node and at those that keep the history)", err, flag)
+	} else if err == nil {
+		u.WarnOfPlainCounters(page.Undo)
 	}
 	return page, err
 }
@@ -163,17 +168,19 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 	}
 	p = Plan{Result: Result{Name: u.Name()}, Differences: []KeyPlan{}, Prefix: u.Prefix, Strong: u.Strong != nil}
 	for page := (client.Past{}); p.Node == "" || page.Next != ""; {
+		sent := time.Now()
 		if page, err = u.call(ctx, client.OpPlanUndo, page.Next); err != nil {
 			return p, err
 		}
 		if p.Node == "" {
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
 			u.sparesMoves, u.movedFrom, u.movedMs = page.Undo.SparesMoves, page.Undo.MovedFrom, page.Undo.MovedMs
-			u.returnedTo = page.Undo.ReturnedTo
+			u.returnedTo, u.maxSkew = page.Undo.ReturnedTo, page.Now.Sub(sent)
 			p.To, p.Node, p.Planned = page.At.UTC(), page.Node, page.Now.UTC()
 		}
 		p.add(page)
 		p.Late, p.Equal, p.AtStart = max(p.Late, page.Late), p.Equal+page.Undo.Equal, p.AtStart+page.Undo.AtStart
+		p.Indirect += page.Undo.Indirect
 		p.addRestores(page.Undo)
 		u.Conn.ShowProgress("reading the history: " + display.Keys(p.Put+p.Deleted) + " to restore")
 	}
@@ -198,6 +205,7 @@ func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) 
 	if u.request.Write.Deletes = false; err == nil {
 		err = u.write(ctx, &done, plan.Put+plan.Deleted)
 	}
+	done.Ended = timeAt(u.maxSkew + endSlack)
 	slices.SortStableFunc(done.Differences, func(a, b KeyPlan) int { return strings.Compare(a.Key, b.Key) })
 	if done.Put+done.Deleted == 0 && !errors.Is(err, client.ErrUnknownOutcome) && ctx.Err() == nil {
 		done.UndoTo = time.Time{}

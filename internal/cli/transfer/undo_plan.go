@@ -38,7 +38,9 @@ type Plan struct {
 	Prefix       string    `json:"-"` // of the keys in the keyspace Name, which may be another than the options name
 	Strong       bool      `json:"-"`
 	Planned      time.Time `json:"-"` // when Node began the plan
+	Ended        time.Time `json:"-"` // by the clock of Node, no write is later
 	OtherClients []string  `json:"-"` // see undo.Result
+	Indirect     int       `json:"-"` // see undo.Result
 }
 
 // Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,
@@ -100,7 +102,7 @@ func (d KeyPlan) RoutineKind() string {
 	switch d.reason {
 	case "":
 		return d.Action
-	case undo.Expired, undo.Late, undo.Pushed, managed.Moved:
+	case undo.Expired, undo.Late, undo.Overdue, undo.Pushed, managed.Moved:
 		return string(d.reason)
 	}
 	return ""

@@ -82,7 +82,7 @@ func (c *combiner) release(path string) {
 }
 
 func (c *combiner) accept(p part) {
-	if c.plan.Skipped == "" || c.plan.Skipped == undo.Late {
+	if c.plan.Skipped == "" || c.plan.Skipped == undo.Late || c.plan.Skipped == undo.Overdue {
 		c.plan.Skipped = cmp.Or(p.Skipped, c.plan.Skipped)
 	}
 	if len(p.Edit.Remove)+len(p.Edit.Add) == 0 {
@@ -143,7 +143,7 @@ func (c *combiner) finish() Plan {
 	e.setExpiry, e.deadline = p.Edit.setExpiry, p.Edit.deadline
 	c.growth += p.Edit.growth()
 	p.Edit, p.Action = e, cmp.Or(p.Action, c.plan.Action)
-	p.Skipped = cmp.Or(p.Skipped, c.plan.Skipped, o.whole.lateReason())
+	p.Skipped = cmp.Or(p.Skipped, c.plan.Skipped, o.whole.late)
 	if holdsElements(p.Have) {
 		p.Have.Parts, p.Have.Others = c.plan.Have.Parts, c.others
 	}

@@ -122,7 +122,7 @@ func (o *Outline) Plan(elements iter.Seq[Element], maxBytes int) Summary {
 		var p Plan
 		o.replacement, p = o.newReplacement(elements)
 		if o.replacement == nil {
-			p.Skipped = cmp.Or(p.Skipped, o.whole.lateReason())
+			p.Skipped = cmp.Or(p.Skipped, o.whole.late)
 			return Summary{Plan: p}
 		}
 	}
@@ -167,7 +167,7 @@ func (o *Outline) planElement(e Element) part {
 	if u.found || u.unknown || u.crossing != nil {
 		p.Plan = u.plan(o.nowMs)
 	}
-	p.Skipped = cmp.Or(p.Skipped, u.lateReason())
+	p.Skipped = cmp.Or(p.Skipped, u.late)
 	return p
 }
 

@@ -45,6 +45,9 @@ const (
 	// Late is a step that has arrived within the selected period, but was made before it. It stays
 	// in effect, as if it had arrived in time.
 	Late
+	// Overdue is a step that was made within the selected period, but has arrived after it. It is
+	// Unselected, except that the plan lists it.
+	Overdue
 	// Neutral is the removal of a keyspace, or a write of its restore. The two cancel out, so a run
 	// continues across them, provided that the restore has written the value that was removed.
 	Neutral
@@ -80,9 +83,9 @@ func Key(live []*crdt.Cell, steps iter.Seq[Step], nowMs int64) Plan {
 	if w.merger != nil && (p.Skipped == undo.Changed || p.Skipped == "" && w.whole.blocked) && !w.whole.overtaken() {
 		p = w.merger.offer(p, &w.whole.state, nowMs)
 	}
-	p.Skipped = cmp.Or(p.Skipped, w.whole.lateReason())
+	p.Skipped = cmp.Or(p.Skipped, w.whole.late)
 	if p.Merged != nil {
-		p.Merged.Skipped = cmp.Or(p.Merged.Skipped, w.whole.lateReason())
+		p.Merged.Skipped = cmp.Or(p.Merged.Skipped, w.whole.late)
 	}
 	return p
 }

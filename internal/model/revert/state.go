@@ -53,6 +53,7 @@ type change struct {
 	choice         Choice
 	byUndo, former bool
 	matches        bool
+	overdue        bool // choice is then Unselected
 	rewrites       bool // an outline assumes that it has added the elements that it has removed; see unit.checkRewrites
 	added, removed []*crdt.Cell
 }
@@ -60,6 +61,9 @@ type change struct {
 // resolve looks up the cells that step has added. s must be the state after the step.
 func (s *state) resolve(step Step) change {
 	ch := change{atMs: step.AtMs, choice: step.Choice, byUndo: step.ByUndo, former: step.Former, matches: step.Matches, removed: step.Removed}
+	if step.Choice == Overdue {
+		ch.choice, ch.overdue = Unselected, true
+	}
 	for _, dot := range step.Added {
 		if c := s.find(dot); c != nil {
 			ch.added = append(ch.added, c)

@@ -29,7 +29,7 @@ type unit struct {
 	earlier     bool             // there are selected changes before the run
 	tainted     bool             // one of them has written a value that is in target
 	unknown     bool             // some change may or may not be selected
-	late        bool             // some change is Late
+	late        undo.Reason      // not empty if some change is Late or Overdue
 	paused      bool             // a Neutral change has written target, and the run may continue before it
 
 	crossing *crossing // nil until the keyspace's removal or restore is found
@@ -53,7 +53,9 @@ func newUnit(live []*crdt.Cell, element bool) unit {
 // back takes the next older change.
 func (u *unit) back(ch change) {
 	if ch.choice == Late {
-		u.late = u.late || !u.state.isCleanup(ch) && !ch.isEphemeral()
+		if !u.state.isCleanup(ch) && !ch.isEphemeral() {
+			u.late = cmp.Or(u.late, undo.Late)
+		}
 		return
 	}
 	if u.rest != nil {
@@ -74,6 +76,9 @@ func (u *unit) back(ch change) {
 		return
 	}
 	u.unknown = u.unknown || ch.choice == Unknown && !ch.isEphemeral()
+	if ch.overdue && !ch.isEphemeral() {
+		u.late = undo.Overdue
+	}
 	switch selected := ch.choice == Selected; {
 	case u.ended:
 		u.earlier = u.earlier || selected
@@ -131,14 +136,6 @@ func (u *unit) extendRun(ch change) {
 
 func hasPath(path string) func(*crdt.Cell) bool {
 	return func(c *crdt.Cell) bool { return c.Path == path }
-}
-
-// lateReason returns undo.Late if a late change stays in effect, and otherwise "".
-func (u *unit) lateReason() undo.Reason {
-	if u.late {
-		return undo.Late
-	}
-	return ""
 }
 
 // before returns the cells before the run. It must be called after the last call of back.

@@ -13,6 +13,9 @@ type Request struct {
 	// the history. If it is 0, that node computes it from UntilAgoMs, unless that is 0 too.
 	UntilMs    int64 `json:"until,omitempty"`
 	UntilAgoMs int64 `json:"until_ago,omitempty"`
+	// ArrivedMs, if not 0, is the Unix time of the plan. A change that has arrived between UntilMs and
+	// this time is overdue if it was made within the period.
+	ArrivedMs int64 `json:"arrived,omitempty"`
 	// MaxRevision, if not 0, is the newest revision of a strong keyspace to select.
 	MaxRevision uint64 `json:"max_revision,omitempty"`
 
@@ -24,7 +27,7 @@ type Request struct {
 	NXKeys bool `json:"nx_keys,omitempty"`
 	// Merge also reverts the changes of a counter that others have added to since, and keeps those adds.
 	Merge bool `json:"merge,omitempty"`
-	// Late also selects the changes that have arrived within the period, but were made before it.
+	// Late also selects the changes that have arrived within the period but were made before it, and the overdue ones.
 	Late bool `json:"late,omitempty"`
 	// ConsulOnly selects only the keys that Consul's clients see of a keyspace that serves a prefix.
 	ConsulOnly bool `json:"consul_only,omitempty"`
@@ -87,6 +90,7 @@ const (
 	Changed   Reason = "it has changed since"
 	Added     Reason = "it has been added to since; --merge reverts the change, and keeps those adds"
 	Late      Reason = "written before --since, as far as is known, and arrived later; --late reverts it too"
+	Overdue   Reason = "written before --until, as far as is known, and arrived later; --late reverts it too"
 	Unknown   Reason = "the history does not say who changed it, or when"
 	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"
@@ -110,6 +114,11 @@ type Result struct {
 	Equal   int     // keys that need no write
 	// AtStart counts the changes at exactly the time of a rollback, which it does not revert.
 	AtStart int
+	// Indirect counts the listed keys with a change that may be selected, and that is overdue or has come
+	// from anti-entropy. Such a change may hide earlier ones, which another node's history may have.
+	Indirect int
+	// PlainCounters is true if a counter is repaired as by version 0.5, whose concurrent repairs add up.
+	PlainCounters bool
 	// Restores counts the selected changes that a restore or an import has made to the keys that
 	// are written. RestoredMs is the Unix time of the newest one.
 	Restores   int

@@ -127,7 +127,7 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 		return slices.MinFunc(answers, func(a, b client.Past) int {
 			return cmp.Or(
 				cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(len(a.Gaps), len(b.Gaps)),
-				cmp.Compare(a.Late, b.Late), cmp.Compare(a.Repaired, b.Repaired),
+				cmp.Compare(indirect(a), indirect(b)), cmp.Compare(a.Late, b.Late), cmp.Compare(a.Repaired, b.Repaired),
 			)
 		}), nil
 	}
@@ -139,4 +139,15 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 	default:
 		return client.Past{}, errNoHistory(c.Keyspace, cmp.Or(why, "no live node keeps it; that needs a node with a data directory, and version 0.4 on all nodes"))
 	}
+}
+
+// indirect returns undo.Result.Indirect, or an estimate if the keeper runs version 0.5. It is 0 unless p plans an undo.
+func indirect(p client.Past) int {
+	switch {
+	case p.Undo == nil || p.Undo.Request.Rollback:
+		return 0
+	case !p.Undo.SparesMoves:
+		return p.Repaired
+	}
+	return p.Undo.Indirect
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/managed"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -137,6 +138,8 @@ func (u *undoer) pin(ctx context.Context) (err error) {
 		q.Fences, err = u.fences(ctx)
 	case !q.Rollback && (q.UntilMs == 0 || q.UntilMs > u.Now.UnixMilli()):
 		q.UntilMs = u.Now.UnixMilli()
+	case !q.Rollback && u.call.Past.Node == "": // the time of a named node's history is that of an arrival
+		q.ArrivedMs = u.Now.UnixMilli()
 	}
 	return err
 }
@@ -224,6 +227,9 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
 	u.result.AtStart += r.atStart
+	if r.indirect && !u.request.Rollback && (k.Action != "" || k.Skipped != "") {
+		u.result.Indirect++
+	}
 	if k.Action != "" {
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
@@ -266,18 +272,26 @@ func (u *undoer) match(s *undolog.Step) revert.Choice {
 		return revert.Unselected
 	case s.Unrecorded:
 		return revert.Unknown
-	case q.UntilMs != 0 && s.AtMs > q.UntilMs, q.MaxRevision != 0 && s.Revision > q.MaxRevision:
+	case q.UntilMs != 0 && s.AtMs > q.UntilMs && !u.isOverdue(s), q.MaxRevision != 0 && s.Revision > q.MaxRevision:
 		return revert.Unselected
 	case q.Node != "" && node != "" && q.Node != node, q.Client != "" && authored && q.Client != name:
 		return revert.Unselected
 	case q.Node != "" && node == "", q.Client != "" && !authored, u.mayRestore(s):
 		return revert.Unknown
+	case !q.Late && u.isOverdue(s):
+		return revert.Overdue
 	case !q.Late && !q.Rollback && s.MadeBefore(u.sinceMs):
 		return revert.Late
 	case u.consul.spares(s):
 		return revert.Unselected
 	}
 	return revert.Selected
+}
+
+// isOverdue reports whether s may have been made within the period, but has arrived after it.
+func (u *undoer) isOverdue(s *undolog.Step) bool {
+	q := u.request
+	return s.AtMs > q.UntilMs && s.AtMs <= q.ArrivedMs && s.MadeBefore(q.UntilMs+1) && (s.Undated() || !s.MadeBefore(u.sinceMs))
 }
 
 // cancelsOut reports whether the undo reaches back beyond a removal, and s is that removal or a write of the restore.
@@ -319,6 +333,9 @@ func (u *undoer) list(executed bool) {
 				}
 			}
 			u.result.Keys = append(u.result.Keys, listed)
+			if k.Want.Kind == crdt.KindCounter && u.keeper.cfg.Level() < protocol.CounterRepairs {
+				u.result.PlainCounters = true
+			}
 		}
 		// The pass for the deletes leaves the skipped keys to the second pass, which sees them again.
 		if k.Skipped != "" && !(executed && u.request.Write.Deletes) {

@@ -151,9 +151,9 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 		for _, c := range t.Live {
 			fields[c.Dot] = fieldOf(c)
 		}
-		for age := 0; ; age++ {
-			s, ok := t.Back()
-			if !ok || s.AtMs < u.sinceMs {
+		age := 0
+		for s := range t.Writes() {
+			if s.AtMs < u.sinceMs {
 				break
 			}
 			for _, c := range s.Removed {
@@ -164,6 +164,7 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 				note(fields[dot], flagsChange{age: age, step: &s, added: dot})
 			}
 			s.Removed, s.Added = nil, nil
+			age++
 		}
 		for _, c := range t.Live {
 			if f := flags[fields[c.Dot]]; f != nil {

@@ -63,7 +63,7 @@ func (u *undoer) elements(key string, timelines iter.Seq[*undolog.Timeline]) ite
 				if step, changed := u.stepBetween(t.Live, live); changed && !yield(step) {
 					return
 				}
-				for s, more := t.Back(); more; s, more = t.Back() {
+				for s := range t.Writes() {
 					if step, ok := r.step(&s); ok && !yield(step) {
 						return
 					}

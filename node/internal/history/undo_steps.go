@@ -2,6 +2,7 @@ package history
 
 import (
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -21,6 +22,8 @@ type stepNotes struct {
 	selected     bool  // some change is selected
 	written      bool  // an earlier pass of this undo has written the key
 	afterRemoval bool  // some change may be the restore of a removed keyspace
+	undated      bool  // a late delete without a time has removed a value; see stepReader.step
+	indirect     bool  // see undo.Result.Indirect
 	selectedMs   int64 // the time of the newest selected change
 	atStart      int   // see undo.Result, also for the other fields
 	restores     int
@@ -43,6 +46,11 @@ func (r *stepReader) step(s *undolog.Step) (revert.Step, bool) {
 		AtMs: s.AtMs, Choice: r.undoer.choose(s), ByUndo: isUndo(s.Author.Client), Former: s.InPredecessor(),
 		Removed: r.cells(s.Removed), Added: s.Added,
 	}
+	// The delete may have been part of the same mistake as the writes that have come with it. Reverting only
+	// those would then lose the value.
+	if r.undated && s.Reconciled() && step.Choice == revert.Selected {
+		step.Choice = revert.Late
+	}
 	step.Matches = step.Choice == revert.Neutral && r.undoer.match(s) != revert.Unselected
 	return step, true
 }
@@ -59,6 +67,8 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	r.afterRemoval = r.afterRemoval || step.Choice == revert.Unknown && r.undoer.mayRestore(s)
 	r.written = r.written || strings.HasSuffix(s.Author.Client, "undo-"+r.undoer.request.Write.ID)
 	r.selected = r.selected || step.Choice == revert.Selected
+	r.undated = r.undated || step.Choice == revert.Late && s.Undated() && slices.ContainsFunc(s.Removed, isWholeValue)
+	r.indirect = r.indirect || isIndirect(s, step.Choice)
 	if step.Choice == revert.Selected {
 		r.selectedMs = max(r.selectedMs, s.AtMs)
 	}
@@ -67,6 +77,22 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 		r.restoredMs = max(r.restoredMs, s.AtMs)
 	}
 	return step, true
+}
+
+// isWholeValue reports whether c belongs to a value that is reverted as a whole.
+func isWholeValue(c *crdt.Cell) bool {
+	return c.Kind != crdt.KindSet && c.Kind != crdt.KindMap && c.Kind != crdt.KindExpiry
+}
+
+// isIndirect reports whether s may be selected, and another node may know more about it.
+func isIndirect(s *undolog.Step, choice revert.Choice) bool {
+	switch choice {
+	case revert.Selected, revert.Unknown:
+		return s.Reconciled()
+	case revert.Late:
+		return s.Undated()
+	}
+	return choice == revert.Overdue
 }
 
 // origin returns the step that follows the oldest change of a rollback. A rollback wants the value at
@@ -78,7 +104,10 @@ func (r *stepReader) origin() (revert.Step, bool) {
 // steps yields the changes of t. It stops early if the key turns out to be large.
 func (r *stepReader) steps(t *undolog.Timeline) iter.Seq[revert.Step] {
 	return func(yield func(revert.Step) bool) {
-		for s, more := t.Back(); more && !t.Large(); s, more = t.Back() {
+		for s := range t.Writes() {
+			if t.Large() {
+				break
+			}
 			if step, ok := r.note(&s); ok && !yield(step) {
 				return
 			}

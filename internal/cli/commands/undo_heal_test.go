@@ -1,0 +1,203 @@
+package commands
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// A healedKey is a key that is changed by mistake during a partition. KEY stands for it in the commands.
+type healedKey struct {
+	name     string
+	setup    []string // before the partition, alternately on both sides
+	mistakes []string
+	good     string // on the other side, after the mistakes
+	read     string
+	want     string
+}
+
+// healedKeys returns a key for each type, and each series of one or two of its mistakes.
+func healedKeys() (keys []healedKey) {
+	counter := []string{"counter add KEY 100", "counter add KEY 20"}
+	for _, kind := range []healedKey{
+		{"plain", []string{"put KEY old"}, []string{"put KEY bad", "del KEY", "expire KEY 1h"}, "", "get KEY", "old"},
+		{"counter", counter, []string{"counter add KEY 5000", "counter reset KEY", "del KEY", "put KEY bad"}, "", "counter get KEY", "120"},
+		{"busy", counter, []string{"counter add KEY 5000", "counter reset KEY", "del KEY"}, "counter add KEY 1", "counter get KEY", "121"},
+		{"set", []string{"set add KEY a", "set add KEY b"}, []string{"set add KEY bad", "set rm KEY a", "del KEY"}, "set add KEY c", "set ls KEY", "a b c"},
+		{"quiet", []string{"set add KEY a", "set add KEY b"}, []string{"set add KEY a bad", "expire KEY 1h", "del KEY", "put KEY bad"}, "", "set ls KEY", "a b"},
+		{"map", []string{"map put KEY f old"}, []string{"map put KEY f bad", "map rm KEY f", "del KEY"}, "map put KEY g new", "map get KEY f", "old"},
+		{"flag", []string{"flag enable KEY"}, []string{"flag disable KEY", "del KEY", "put KEY bad"}, "", "flag get KEY", "true"},
+	} {
+		for i, first := range kind.mistakes {
+			for j, second := range append([]string{""}, kind.mistakes...) {
+				k := kind
+				k.name, k.mistakes = fmt.Sprintf("%s-%d-%d", kind.name, i, j), []string{first, second}
+				keys = append(keys, k)
+			}
+		}
+	}
+	return keys
+}
+
+// run executes a command on the key, and returns the words of its output. A command for another type just fails.
+func (k healedKey) run(s shell, command string) string {
+	if command == "" {
+		return ""
+	}
+	nodetest.Settle(2 * time.Millisecond)
+	args := strings.Fields(strings.ReplaceAll(command, "KEY", "ks/"+k.name) + " -o raw")
+	return strings.Join(strings.Fields(s.bed.at(s.m, args...).run().stdout), " ")
+}
+
+// rows returns the key's lines in the plan of an undo.
+func (k healedKey) rows(r result) string {
+	return strings.Join(regexp.MustCompile(`(?m)^\w+ +`+k.name+` .*$`).FindAllString(r.stdout, -1), "\n")
+}
+
+// split cuts a1 and a2 off from a3 and a4, for so long that only anti-entropy can reconcile them. The
+// history is at a1, a2 and a3.
+func (bed *testbed) split() {
+	bed.cutOff("a1", "a3", "a4")
+	bed.cutOff("a2", "a3", "a4")
+	nodetest.Settle(2 * time.Minute)
+}
+
+func (bed *testbed) heal(all []*nodetest.Machine) {
+	nodetest.Settle(time.Minute)
+	bed.cluster.Net.Heal()
+	nodetest.AwaitConverged(bed.t, "ks", all...)
+}
+
+// After a partition, an undo restores each key or leaves it alone and lists it, whichever history it reads.
+func TestUndoAfterPartition(t *testing.T) {
+	for name, c := range map[string]struct {
+		selection string
+		bothSides bool // the mistakes alternate between the sides
+		listed    bool // some keys need --late
+	}{
+		"period":                  {selection: "--since SINCE --until UNTIL"},
+		"node":                    {selection: "--since SINCE --node a1"},
+		"node, other side":        {selection: "--since SINCE@a3 --node a1", listed: true},
+		"period, both sides' own": {selection: "--since SINCE --until UNTIL", bothSides: true, listed: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all, keys := bed.cluster.Form(nodetest.Shape{Agents: 4}), healedKeys()
+				sides := []shell{{bed, all[0]}, {bed, all[2]}}
+				culprit := func(key int) int {
+					if c.bothSides {
+						return key % 2
+					}
+					return 0
+				}
+				for i, k := range keys {
+					for j, command := range k.setup {
+						k.run(sides[(culprit(i)+j)%2], command)
+					}
+				}
+				nodetest.AwaitConverged(t, "ks", all...)
+				bed.split()
+				since := pause()
+				for i, k := range keys {
+					for _, command := range k.mistakes {
+						k.run(sides[culprit(i)], command)
+					}
+				}
+				until := pause()
+				for i, k := range keys {
+					k.run(sides[1-culprit(i)], k.good)
+				}
+				bed.heal(all)
+
+				s := shell{bed, all[3]}
+				var bad []string
+				for _, k := range keys {
+					bad = append(bad, k.run(s, k.read))
+				}
+				undo := "undo ks --merge " + strings.NewReplacer("SINCE", since, "UNTIL", until).Replace(c.selection)
+				plan := s.expect(undo+" --dry-run", codeOK, "") // only a dry run lists all keys
+				s.do(undo)
+				nodetest.AwaitConverged(t, "ks", all...)
+				for i, k := range keys {
+					listed := c.listed && strings.Contains(k.rows(plan), "--late")
+					partial := strings.HasPrefix(k.read, "set") // its elements are independent
+					if got := k.run(s, k.read); got != k.want && (!listed || got != bad[i] && !partial) {
+						t.Errorf("%s is %q, want %q\n%s", k.name, got, k.want, k.rows(plan))
+					}
+				}
+				if noted := strings.Contains(plan.stderr, "may lack values"); noted != c.listed {
+					t.Errorf("got a note about the history: %v, want %v\n%s", noted, c.listed, plan.stderr)
+				}
+				plan = s.expect(undo+" --late --dry-run", codeOK, "")
+				s.do(undo + " --late")
+				nodetest.AwaitConverged(t, "ks", all...)
+				for _, k := range keys {
+					if got := k.run(s, k.read); got != k.want {
+						t.Errorf("after --late, %s is %q, want %q\n%s", k.name, got, k.want, k.rows(plan))
+					}
+				}
+				s.expect(undo+" --late", codeOK, " 0 put, 0 deleted, .* 0 skipped")
+			})
+		})
+	}
+}
+
+// One anti-entropy round brings the writes of several nodes and times, and only some are selected.
+func TestUndoSeparatesWritesOfOneRound(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		s, good, bad := shell{bed, all[2]}, shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("counter add ks/n 100", "set add ks/s a")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.split()
+		bad.do("set add ks/s early")
+		nodetest.Settle(5 * time.Second)
+		since := pause()
+		good.do("counter add ks/n 1", "set add ks/s good")
+		bad.do("counter add ks/n 5000", "set add ks/s bad")
+		bed.heal(all)
+		s.expect("undo ks --merge --node a2 --since "+since+"@a3", codeOK, `skip +s .*--late`)
+		s.expect("counter get ks/n", codeOK, "^101\n$")
+		s.expect("set ls ks/s -o raw", codeOK, "^a\nearly\ngood\n$")
+	})
+}
+
+// Only the history on the writer's side has the last good value.
+func TestUndoPrefersHistoryOfWritersSide(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		other, writer := shell{bed, all[0]}, shell{bed, all[2]}
+		writer.do("put ks/a v1")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.split()
+		writer.do("put ks/a v2")
+		other.do("put ks/b 1", "put ks/c 1", "put ks/d 1")
+		nodetest.Settle(5 * time.Second)
+		since := pause()
+		writer.do("put ks/a bad")
+		bed.heal(all)
+		other.do("undo ks --since " + since)
+		other.values("a=v2 b=1 c=1 d=1")
+	})
+}
+
+func TestUndoOfUndoAfterPartition(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		s, other := shell{bed, all[0]}, shell{bed, all[2]}
+		s.do("counter add ks/n 100", "put ks/other v")
+		since := pause()
+		s.do("counter add ks/n 5000")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.split()
+		r := s.expect("undo ks --merge --since "+since, codeOK, "1 put")
+		other.do("counter add ks/n 1", "del ks/other")
+		bed.heal(all)
+		s.expect(suggestedUndo(t, r.stderr, "to undo this"), codeOK, "1 put, 0 deleted, 0 equal, 0 skipped")
+		s.expect("counter get ks/n", codeOK, "^5101\n$")
+	})
+}
