@@ -65,11 +65,13 @@ func (n *Node) openServices() (err error) {
 	if n.cfg.Network != nil {
 		dial = n.cfg.Network.DialTCP
 	}
+	agent, mayBridge := n.cfg.Agent.(services.BridgeHost)
 	n.services, err = services.New(services.Config{
 		Self:        services.Member{Name: n.cfg.Name, Address: host.Address(), Zone: n.cfg.Zone, Inc: n.Inc(), Status: client.MemberAlive},
 		Meta:        n.cfg.Meta,
 		Dir:         n.inDir(services.DirName),
 		Cluster:     host,
+		Bridged:     mayBridge && agent.Bridges(),
 		Level:       n.upgraded.Level,
 		CheckMemory: n.capacity.Memory.Check,
 		CheckDisk:   n.capacity.Disk.Check,

@@ -46,7 +46,6 @@ func (in *BridgedService) results() []client.CheckResult {
 
 // bridgeState is the part of a registry that a Bridge sets. registry.mu protects it.
 type bridgeState struct {
-	bridging       bool
 	shadowed       map[string]BridgedService // by ID: the bridged instances that a client has replaced
 	bridgedChecks  []client.CheckResult      // of the node
 	bridgeProblems map[string]problem.Problem
@@ -57,14 +56,14 @@ type bridgeState struct {
 // A Bridge is safe for concurrent use.
 type Bridge struct{ c *Catalog }
 
-// Bridge returns the node's bridge. Until the first call of Publish, the node keeps its bridged checks
-// from the previous run, so that a drained host stays drained.
-func (c *Catalog) Bridge() Bridge {
-	c.registry.mu.Lock()
-	defer c.registry.mu.Unlock()
-	c.registry.bridging = true
-	return Bridge{c}
+// A BridgeHost is a node.Agent that may use the node's [Bridge].
+type BridgeHost interface {
+	// Bridges returns the value for Config.Bridged.
+	Bridges() bool
 }
+
+// Bridge returns the node's bridge.
+func (c *Catalog) Bridge() Bridge { return Bridge{c} }
 
 // Publish replaces the bridged instances and, unless nodeChecks is nil, the bridged checks of the node.
 // It writes only what has changed, and retains its arguments. The error lists the instances that it has skipped.
@@ -179,17 +178,17 @@ func (r *registry) setBridgedChecks(checks []client.CheckResult) {
 
 // inheritBridgedChecks takes the bridged checks of the node over from its previous run. They end
 // with the restart's grace period unless this run has a bridge too. The caller holds r.mu.
-func (r *registry) inheritBridgedChecks() {
+func (r *registry) inheritBridgedChecks(bridged bool) {
 	previous := r.leftover(r.ownKey())
 	if previous == nil {
 		return
 	}
 	r.bridgedChecks = filter(previous.Checks, func(c *client.CheckResult) bool { return strings.HasPrefix(c.ID, BridgedPrefix) })
-	if len(r.bridgedChecks) > 0 {
+	if len(r.bridgedChecks) > 0 && !bridged {
 		time.AfterFunc(restartGrace, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if !r.bridging && !r.closed {
+			if !r.closed {
 				r.setBridgedChecks(nil)
 			}
 		})

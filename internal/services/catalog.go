@@ -71,6 +71,9 @@ type Config struct {
 	Meta    map[string]string // of the node, at its start; must pass CheckNodeMeta
 	Dir     string            // for the definitions; if empty, they are lost when the node stops
 	Cluster Cluster
+	// Bridged is true if the node's [Bridge] will be used. Until its first call of Publish, the node then keeps
+	// the bridged checks of its previous run, so that a drained host stays drained.
+	Bridged bool
 	// Level returns the protocol level whose formats the node may store.
 	Level func() int
 	// CheckMemory returns an error while the node has no memory for clients' registrations, and
@@ -173,7 +176,7 @@ func (c *Catalog) restore(now time.Time) error {
 		// peers that did not see it fail, but does not vouch for them itself.
 		r.keepsRecords, c.view.liveness.returned[r.node] = true, now.Add(reconfirmTimeout)
 	}
-	r.inheritBridgedChecks()
+	r.inheritBridgedChecks(c.cfg.Bridged)
 	for _, d := range stored.definitions {
 		if err := r.admit(d); err != nil {
 			return fmt.Errorf("load the registered service in %s: %w", r.store.path(d), err)

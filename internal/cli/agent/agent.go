@@ -162,7 +162,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 			if spans != nil {
 				cfg.Served = spans.Served
 			}
-			cfg.MaxMemory, cfg.Agent = memory, c
+			cfg.MaxMemory, cfg.Agent = memory, bridgeHost{c, bridged != nil}
 			started := a.refuseWhileEnrolling(cfg.StartupWait)
 			a.node, err = startNode(ctx, cfg)
 			started()

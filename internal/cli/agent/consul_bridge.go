@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/consulbridge"
 	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
+	"github.com/meshkv/meshkv/node"
 )
 
 // firstReadTimeout is how long the start waits for the Consul agent, so that the first answers have its services.
@@ -26,6 +27,14 @@ func (s *BridgeSettings) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.TokenFile, "consul-bridge-token-file", "", "file with the ACL token for --consul-bridge (default: CONSUL_HTTP_TOKEN_FILE or CONSUL_HTTP_TOKEN)")
 	f.BoolVar(&s.Export, "consul-bridge-export", false, "with --consul-bridge, also register the node's own services and their health at the Consul agent")
 }
+
+// A bridgeHost implements services.BridgeHost.
+type bridgeHost struct {
+	node.Agent
+	enabled bool
+}
+
+func (h bridgeHost) Bridges() bool { return h.enabled }
 
 // bridgeClient returns the client for the Consul agent, or nil if the bridge is disabled.
 func (o *Options) bridgeClient() (*consulclient.Client, error) {
