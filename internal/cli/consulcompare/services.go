@@ -94,8 +94,9 @@ type instanceID struct{ node, service, id string }
 // A comparison holds meshkv's side.
 type comparison struct {
 	Report
-	consulName map[string]string // of each node
-	hasBridge  map[string]bool   // by Consul's name, for each node
+	consulName map[string]string   // of each node
+	hasBridge  map[string]bool     // by Consul's name, for each node
+	followers  map[string][]string // the nodes that bridge each Consul node
 	instances  []client.ServiceInstance
 	index      map[instanceID]int
 	matched    map[int]bool
@@ -105,7 +106,7 @@ type comparison struct {
 // Services compares Consul's catalog with all instances and nodes of meshkv.
 func Services(consul Catalog, meshkv client.ServiceResult) Report {
 	c := comparison{consulName: map[string]string{}, hasBridge: map[string]bool{}, index: map[instanceID]int{}, matched: map[int]bool{}}
-	c.Differences, c.Notes = []Difference{}, []string{}
+	c.Differences, c.Notes, c.followers = []Difference{}, []string{}, map[string][]string{}
 	c.addNodes(meshkv.Nodes)
 	for _, in := range meshkv.Instances {
 		if !strings.EqualFold(in.Service.Name, "consul") {
@@ -166,6 +167,7 @@ func (c *comparison) addNodes(nodes []client.ServiceNode) {
 			switch {
 			case check.ID == consulbridge.NodeCheck:
 				name, bridged = check.Notes, true
+				c.followers[name] = append(c.followers[name], n.Name)
 			case fromConsul && !slices.ContainsFunc(n.Checks, func(own client.CheckResult) bool { return own.ID == id }):
 				checks = append(checks, id)
 			}
@@ -237,7 +239,9 @@ func (c *comparison) matchExternal(e *Entry) (reason string) {
 }
 
 func (c *comparison) whyNotInConsul(in *client.ServiceInstance) string {
-	switch {
+	switch followers := c.followers[c.consulName[in.Node.Name]]; {
+	case len(followers) > 1:
+		return "the nodes " + list(followers) + " follow the same Consul agent: give each --consul-bridge the agent on its own host"
 	case consulbridge.IsBridged(in):
 		return "only in meshkv: its Consul agent is down, or may not register it in the catalog"
 	case !c.hasBridge[c.consulName[in.Node.Name]]:

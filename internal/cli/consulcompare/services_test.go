@@ -57,3 +57,18 @@ func TestServices(t *testing.T) {
 		}
 	}
 }
+
+func TestTwoBridgesAtOneConsulAgent(t *testing.T) {
+	e := Entry{Service: consulclient.Service{ID: "web", Service: "web", Address: "10.0.0.1"}, Checks: []consulclient.Check{{CheckID: "serfHealth"}}}
+	e.Node.Node = "a"
+	var meshkv client.ServiceResult
+	for _, name := range []string{"a", "b"} {
+		n := client.ServiceNode{Name: name, Checks: []client.CheckResult{{ID: consulbridge.NodeCheck, Notes: "a"}}}
+		in := client.ServiceInstance{Service: client.Service{Name: "web", ID: "web", Address: "10.0.0.1"}, Node: n, Status: client.CheckPassing}
+		meshkv.Nodes, meshkv.Instances = append(meshkv.Nodes, n), append(meshkv.Instances, in)
+	}
+	got := Services(Catalog{Entries: []Entry{e}}, meshkv).Differences
+	if len(got) != 1 || !strings.Contains(got[0].Reason, "a, b follow the same Consul agent") {
+		t.Errorf("got %v", got)
+	}
+}
