@@ -42,9 +42,13 @@ func (t *Timeline) Split(ctx context.Context, see func(Step)) (*Elements, error)
 	s := splitter{timeline: t, byPath: &e.scan.sorter, byDot: sorter{dir: e.scan.sorter.dir, order: byKey}}
 	defer s.byDot.close()
 	r := writeReader{timeline: t}
-	for step, ok := r.back(); ok && ctx.Err() == nil; step, ok = r.back() {
+	for ctx.Err() == nil {
+		step, ok := r.back()
 		for _, w := range r.writes {
 			see(w)
+		}
+		if !ok {
+			break
 		}
 		s.add(step)
 	}

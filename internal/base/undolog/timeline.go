@@ -37,7 +37,7 @@ func (s *Step) Undated() bool {
 	return len(s.Added) == 0 && s.Author.Node == "" && s.flags&flagUndated != 0
 }
 
-// date sets s.delay, given a timestamp that s does not precede, or 0.
+// date sets s.delay. written is 0, or the timestamp of a cell that s has added or removed; s was not made before that.
 func (s *Step) date(written crdt.HLC) {
 	s.delay = s.recordDelay
 	if written != 0 {

@@ -17,7 +17,8 @@ import (
 func (t *Timeline) Writes() iter.Seq[Step] {
 	return func(yield func(Step) bool) {
 		r := writeReader{timeline: t}
-		for _, ok := r.back(); ok; _, ok = r.back() {
+		for more := true; more; {
+			_, more = r.back()
 			for _, w := range r.writes {
 				if !yield(w) {
 					return
@@ -36,9 +37,10 @@ type writeReader struct {
 	// replaced has the removed cells that wait for the write of their successor.
 	replaced     map[crdt.Dot]*crdt.Cell
 	predecessors map[crdt.Dot][]crdt.Dot // by successor
+	removals     []Step                  // the deletes that have those cells
 }
 
-// back is like [Timeline.Back], but also sets r.writes.
+// back is like [Timeline.Back], but also sets r.writes, even when it reports false.
 func (r *writeReader) back() (Step, bool) {
 	r.writes = r.one[:0]
 	s, ok := r.timeline.Peek()
@@ -48,18 +50,38 @@ func (r *writeReader) back() (Step, bool) {
 	}
 	if s, ok = r.timeline.Back(); ok {
 		r.add(s)
+	} else {
+		r.releaseReplaced()
 	}
 	return s, ok
+}
+
+// releaseReplaced adds deletes for the cells whose successors are older than the timeline.
+func (r *writeReader) releaseReplaced() {
+	for _, w := range r.removals {
+		w.Removed = slices.DeleteFunc(w.Removed, func(c *crdt.Cell) bool { return r.replaced[c.Dot] != c })
+		if len(w.Removed) > 0 {
+			r.writes = append(r.writes, w)
+		}
+	}
+	r.removals = nil
 }
 
 // separate adds the writes of the next step, which has come from anti-entropy.
 func (r *writeReader) separate(s Step) {
 	t := r.timeline
-	if deleted := r.holdReplaced(&s); len(deleted) > 0 {
+	deleteOf := func(cells []*crdt.Cell) Step {
 		w := s
-		w.Writer, w.Removed, w.Added = s.recordWriter, deleted, nil
-		w.date(slices.MaxFunc(deleted, (*crdt.Cell).Compare).HLC)
-		r.add(w)
+		w.Writer, w.Removed, w.Added = s.recordWriter, cells, nil
+		w.date(slices.MaxFunc(cells, compareAge).HLC)
+		return w
+	}
+	replaced, deleted := r.holdReplaced(&s)
+	if len(replaced) > 0 {
+		r.removals = append(r.removals, deleteOf(replaced))
+	}
+	if len(deleted) > 0 {
+		r.add(deleteOf(deleted))
 	}
 	for i, dot := range s.Added {
 		w := s
@@ -93,12 +115,12 @@ func (r *writeReader) add(w Step) {
 	r.writes = append(r.writes, w)
 }
 
-// holdReplaced moves the cells that s removes to r.replaced if they have a successor, and returns the others.
-func (r *writeReader) holdReplaced(s *Step) (deleted []*crdt.Cell) {
+// holdReplaced divides the cells that s removes, and stores those that have a successor in r.replaced.
+func (r *writeReader) holdReplaced(s *Step) (replaced, deleted []*crdt.Cell) {
 	if len(s.Removed) == 0 {
-		return nil
+		return nil, nil
 	}
-	remaining := newSuccessors(r.timeline.state(), s.AtMs)
+	remaining := newSuccessors(r.cellsAfter(s), s.AtMs)
 	for _, c := range s.Removed {
 		successor := remaining.of(c)
 		if successor == nil {
@@ -108,11 +130,34 @@ func (r *writeReader) holdReplaced(s *Step) (deleted []*crdt.Cell) {
 		if r.replaced == nil {
 			r.replaced, r.predecessors = make(map[crdt.Dot]*crdt.Cell), make(map[crdt.Dot][]crdt.Dot)
 		}
-		r.replaced[c.Dot] = c
+		r.replaced[c.Dot], replaced = c, append(replaced, c)
 		r.predecessors[successor.Dot] = append(r.predecessors[successor.Dot], c.Dot)
 	}
-	return deleted
+	return replaced, deleted
 }
+
+// cellsAfter returns the cells that remain after s, the next step. While the timeline is being split, it does not
+// have the elements, so the live ones with the paths that s removes stand in for them.
+func (r *writeReader) cellsAfter(s *Step) []*crdt.Cell {
+	t := r.timeline
+	cells := t.Cells()
+	if !t.split {
+		return cells
+	}
+	paths := make(map[string]bool, len(s.Removed))
+	for _, c := range s.Removed {
+		paths[c.Path] = true
+	}
+	for _, c := range t.byDot {
+		if paths[c.Path] && c.HLC.WallMs() <= s.AtMs {
+			cells = append(cells, c)
+		}
+	}
+	return cells
+}
+
+// compareAge orders cells by when they were written. [crdt.Cell.Compare] sorts annotations last instead.
+func compareAge(a, b *crdt.Cell) int { return cmp.Or(cmp.Compare(a.HLC, b.HLC), a.Dot.Compare(b.Dot)) }
 
 // successors indexes the cells of a key, to find the one that has replaced an older cell.
 type successors struct {
@@ -121,10 +166,10 @@ type successors struct {
 	counters []*crdt.Cell
 }
 
-func newSuccessors(cells cellSet, atMs int64) successors {
+func newSuccessors(cells []*crdt.Cell, atMs int64) successors {
 	s := successors{byPath: make(map[string]*crdt.Cell, len(cells))}
-	newer := func(c, than *crdt.Cell) bool { return than == nil || c.Compare(than) > 0 }
-	for _, c := range cells.sorted() {
+	newer := func(c, than *crdt.Cell) bool { return than == nil || compareAge(c, than) > 0 }
+	for _, c := range cells {
 		if Erased(c) || c.Expires != 0 && c.Expires <= atMs && c.Kind != crdt.KindExpiry {
 			continue
 		}
@@ -143,7 +188,7 @@ func newSuccessors(cells cellSet, atMs int64) successors {
 
 // of returns a newer cell whose write would have removed old, or nil.
 func (s successors) of(old *crdt.Cell) *crdt.Cell {
-	follows := func(c *crdt.Cell) bool { return c != nil && c.Compare(old) > 0 }
+	follows := func(c *crdt.Cell) bool { return c != nil && compareAge(c, old) > 0 }
 	if c := s.byPath[old.Path]; follows(c) && c.Kind == old.Kind {
 		return c
 	}
@@ -168,9 +213,11 @@ func (s successors) of(old *crdt.Cell) *crdt.Cell {
 	return nil
 }
 
-// cancels reports whether c, like the baseline of a reset, takes a running total out of its counter.
+// cancels reports whether c, like the baseline of a reset, takes the amount in total out of its counter.
 func cancels(c, total *crdt.Cell) bool {
-	alone, errAlone := crdt.CounterValue(slices.Values([]*crdt.Cell{c}))
-	both, errBoth := crdt.CounterValue(slices.Values([]*crdt.Cell{c, total}))
-	return errAlone == nil && errBoth == nil && alone == both
+	value := func(cells ...*crdt.Cell) int64 {
+		n, _ := crdt.CounterValue(slices.Values(cells)) // an overflow cancels nothing
+		return n
+	}
+	return value(total) != 0 && value(c) == 0 && value(c, total) == 0
 }

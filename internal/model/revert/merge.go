@@ -154,7 +154,7 @@ func (m *merger) endSpan(s *state) {
 			// Any other change is a repair whose author anti-entropy has dropped, or a restore.
 			l.noteRepair(gained.Without(added), lost, change-added.Sum().Net())
 		}
-	case m.role == roleRepair && len(m.after.counter.Totals.Without(before.counter.Totals)) > 0: // it has added an amount
+	case m.role == roleRepair && len(m.after.counter.Totals.Without(before.counter.Totals)) > 0: // the undo has written a plain total, as version 0.5 does
 		l.unexplained = true
 	case m.role == roleRepair:
 		l.noteRepair(gained, lost, change)
