@@ -44,6 +44,8 @@ type Coverage struct {
 	// Repaired counts the records after Query.AtMs that have come from anti-entropy, and so have
 	// neither an author nor an exact time.
 	Repaired int
+	// Delayed is true if a record after Query.AtMs has been under way for longer than usual.
+	Delayed bool
 }
 
 // coverage returns the coverage of q. Call it after reading the records, which may be evicted or
@@ -78,6 +80,7 @@ func (l *Log) coverage(ctx context.Context, q Query) (c Coverage, err error) {
 			return false
 		}
 		c.Late, c.FirstMs = c.Late+r.late(q), r.at
+		c.Delayed = c.Delayed || r.delay > lateMs
 		if r.flags&(flagCatchUp|flagUndated) != 0 {
 			c.Repaired++
 		}

@@ -50,6 +50,7 @@ func (sc *scan) joinCoverage(ctx context.Context, own Coverage) (Coverage, error
 	q := sc.query
 	q.Predecessor = nil
 	c, err := sc.query.Predecessor.coverage(ctx, q)
+	c.Delayed = c.Delayed || own.Delayed
 	c.Late, c.Repaired, c.LastMs = c.Late+own.Late, c.Repaired+own.Repaired, max(c.LastMs, own.LastMs)
 	c.addGaps(own.WithoutStart().Gaps, q.AtMs)
 	return c, err

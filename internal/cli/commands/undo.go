@@ -40,7 +40,7 @@ func (a *app) undoCommand() *cobra.Command {
 			"It skips and lists the keys that have changed since, and never touches a lock. It also skips logs, bounded counters,\n" +
 			"pushes of 'meshkv files', expired values, and values that are bound to a node or a lease session. In an eventual\n" +
 			"keyspace, it replaces only the selected versions: a write that has not arrived yet survives as a concurrent value.\n" +
-			"It also skips and lists a write that was made before --since or --until, and only arrived after that time.\n\n" +
+			"It also skips and lists a write that was made before the period but arrived in it, or was made in it but arrived later.\n\n" +
 			"If the history has a gap, or does not say who made a change, the command reverts what it can and exits with code 1.",
 		Example: "  meshkv undo config/app/ --since 10m --deletes --dry-run\n  meshkv undo config --since 14:05 --until 14:07 --client deploy\n" +
 			"  meshkv undo config/greeting --exact --since 1h",
@@ -69,7 +69,7 @@ func (a *app) undoCommand() *cobra.Command {
 	f.BoolVar(&o.Request.OneKey, "exact", false, "select only the key PREFIX, and no longer keys")
 	f.BoolVar(&o.Request.NXKeys, "nx-keys", false, nxKeysUsage)
 	f.BoolVar(&o.Request.Merge, "merge", false, "also revert the changes of a counter that has been added to since, and keep those adds")
-	f.BoolVar(&o.Request.Late, "late", false, "also select the changes that arrived after --since or --until, but were made before it by their node's clock")
+	f.BoolVar(&o.Request.Late, "late", false, "also select the changes that were made before the period but arrived in it, or were made in it but arrived later")
 	f.BoolVar(&o.DryRun, "dry-run", false, "only show the plan")
 	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	disableEnv(cmd, "since", "until", "client", "node", "deletes", "exact", "nx-keys", "merge", "late")
@@ -92,7 +92,7 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():
 		since := plan.Moment(plan.To)
-		if o.Request.Late && o.Since.Node == "" { // naming the node would omit the overdue changes
+		if len(plan.OtherNodes) > 0 || o.Request.Late && o.Since.Node == "" { // a node would exclude the other histories, and the overdue changes
 			since = display.Timestamp(plan.To)
 		}
 		fmt.Fprintf(a.stderr, "meshkv: the undo has stopped partway; to finish it, repeat the command with --since %s --until %s\n",
@@ -112,6 +112,7 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 		defer func() { confirmed = time.Now() }()
 		planned = p
 		a.notePlan(p)
+		noteMissedWrites(a.stderr, p, o)
 		if err := a.printDifferences(p.Differences, p.DryRun); err != nil {
 			return err
 		}
@@ -171,10 +172,6 @@ func (a *app) notePlan(p transfer.Plan) {
 	if !p.Until.IsZero() {
 		fmt.Fprintf(a.stderr, "meshkv: selecting the changes until %s\n", display.Timestamp(p.Until))
 	}
-	if p.Indirect > 0 {
-		fmt.Fprintf(a.stderr, "meshkv: changes of %s have reached node %s late, so it may lack values that were overwritten meanwhile; "+
-			"to use the history of a node that was connected to the writer, pass --since TIME@NODE\n", display.Keys(p.Indirect), display.Printable(p.Node))
-	}
 	if p.AtStart > 0 {
 		fmt.Fprintf(a.stderr, "meshkv: the rollback keeps %s made at that time; to revert them too, use --to %s\n", display.Plural(p.AtStart, "change"), p.Moment(p.To.Add(-time.Millisecond)))
 	}
@@ -182,6 +179,24 @@ func (a *app) notePlan(p transfer.Plan) {
 		fmt.Fprintf(a.stderr, "meshkv: the history lacks the changes %s\n", display.Gap(gap))
 	}
 	a.noteUnreachable(p.Unreachable)
+}
+
+// noteMissedWrites says what follows from the writes that have reached a history late.
+func noteMissedWrites(w io.Writer, p transfer.Plan, o transfer.UndoOptions) {
+	if len(p.OtherNodes) > 0 {
+		fmt.Fprintf(w, "meshkv: also reading the history of %s, because some writes have reached %s late\n", display.Printable(strings.Join(p.OtherNodes, ", ")), display.Printable(p.Node))
+	}
+	switch keys := p.Indirect(); {
+	case o.Request.Rollback && p.Late > 0:
+		fmt.Fprintf(w, "meshkv: the rollback reverts those changes too; to keep them, use 'meshkv undo' with --since %s\n", display.Timestamp(p.To))
+	case !o.Request.Rollback && p.Missed && len(keys) > 0:
+		advice := ""
+		if o.Since.Node != "" {
+			advice = "; omit @" + display.Printable(o.Since.Node) + " to read the other nodes' histories too"
+		}
+		fmt.Fprintf(w, "meshkv: the changes of %s, such as %.100q, have arrived late, so the history may lack values that were overwritten meanwhile%s\n",
+			display.Keys(len(keys)), keys[0], advice)
+	}
 }
 
 // noteRestores warns that a plan reverts a restore or an import.

@@ -3,10 +3,12 @@ package commands
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -79,10 +81,10 @@ func TestUndoAfterPartition(t *testing.T) {
 		bothSides bool // the mistakes alternate between the sides
 		listed    bool // some keys need --late
 	}{
-		"period":                  {selection: "--since SINCE --until UNTIL"},
-		"node":                    {selection: "--since SINCE --node a1"},
-		"node, other side":        {selection: "--since SINCE@a3 --node a1", listed: true},
-		"period, both sides' own": {selection: "--since SINCE --until UNTIL", bothSides: true, listed: true},
+		"period":             {selection: "--since SINCE --until UNTIL"},
+		"node":               {selection: "--since SINCE --node a1"},
+		"node, other side":   {selection: "--since SINCE@a3 --node a1", listed: true},
+		"period, both sides": {selection: "--since SINCE --until UNTIL", bothSides: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
@@ -166,23 +168,108 @@ func TestUndoSeparatesWritesOfOneRound(t *testing.T) {
 	})
 }
 
-// Only the history on the writer's side has the last good value.
-func TestUndoPrefersHistoryOfWritersSide(t *testing.T) {
+// Only the history on the writer's side has the last good value, or knows a key at all.
+func TestUndoReadsHistoryOfEachSide(t *testing.T) {
+	for name, selections := range map[string][]string{
+		"time":    {""},
+		"node":    {" --node a1", " --node a3"},
+		"deletes": {" --deletes", " --merge"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+				s, sides := shell{bed, all[1]}, map[string]shell{"x": {bed, all[0]}, "y": {bed, all[2]}}
+				onBoth := func(commands ...string) {
+					for _, command := range commands {
+						sides["x"].do(strings.NewReplacer("OWN", "ks/x", "OTHER", "ks/y").Replace(command))
+						sides["y"].do(strings.NewReplacer("OWN", "ks/y", "OTHER", "ks/x").Replace(command))
+					}
+				}
+				onBoth("put OWN-put v0", "put OWN-del v0", "put OWN-rival v0", "counter add OWN-sum 100")
+				nodetest.AwaitConverged(t, "ks", all...)
+				all[2].SkewClock(300 * time.Millisecond)
+				bed.split()
+				onBoth("put OWN-put good", "put OWN-new good", "put OTHER-rival good", "counter add OWN-sum 7")
+				nodetest.Settle(5 * time.Second)
+				since := pause()
+				onBoth("put OWN-put bad", "del OWN-del", "del OWN-new", "put OWN-rival bad", "counter add OWN-sum 5000")
+				bed.heal(all)
+				for range 2 {
+					for _, selection := range selections {
+						s.expect("undo ks --since "+since+selection, codeOK, "also reading the history of")
+					}
+					nodetest.AwaitConverged(t, "ks", all...)
+					for side := range sides {
+						for key, want := range map[string]string{"put": "good", "del": "v0", "new": "good", "rival": "good"} {
+							s.expect("get ks/"+side+"-"+key, codeOK, "^"+want+"\n?$")
+						}
+						s.expect("counter get ks/"+side+"-sum", codeOK, "^107\n$")
+					}
+				}
+			})
+		})
+	}
+}
+
+// Each keeper's keys take several calls.
+func TestSharedUndoOfManyKeys(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
-		other, writer := shell{bed, all[0]}, shell{bed, all[2]}
-		writer.do("put ks/a v1")
+		s := shell{bed, all[1]}
+		s.do("put ks/other v")
 		nodetest.AwaitConverged(t, "ks", all...)
 		bed.split()
-		writer.do("put ks/a v2")
-		other.do("put ks/b 1", "put ks/c 1", "put ks/d 1")
+		write := func(value string) {
+			for side, m := range []*nodetest.Machine{all[0], all[2]} {
+				var changes []client.Change
+				for i := range 300 {
+					changes = append(changes, client.Change{Verb: client.VerbPut, Key: fmt.Sprintf("%03d-%01000d", i, side), Value: []byte(value)})
+				}
+				for batch := range slices.Chunk(changes, 100) {
+					if _, err := client.NewKeyspace(m.Client(nil), "ks").Update(t.Context(), batch, nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+		}
+		write("good")
 		nodetest.Settle(5 * time.Second)
 		since := pause()
-		writer.do("put ks/a bad")
+		write("bad")
 		bed.heal(all)
-		other.do("undo ks --since " + since)
-		other.values("a=v2 b=1 c=1 d=1")
+		r := s.expect("undo ks --since "+since, codeOK, "600 put, 0 deleted, 0 equal, 0 skipped")
+		s.expect("undo ks --since "+since, codeOK, " 0 put, 0 deleted, 600 equal, 0 skipped")
+		if got := strings.Count(s.exported(), `"good"`); got != 600 {
+			t.Errorf("%d keys have the good value, want 600", got)
+		}
+		s.expect(suggestedUndo(t, r.stderr, "to undo this"), codeOK, "600 put, 0 deleted, 0 equal, 0 skipped")
 	})
+}
+
+// Anti-entropy also removes cells that have no value of their own: a deadline, and the record of an earlier repair.
+func TestRepairAfterPartitionRestoresAllCells(t *testing.T) {
+	for name, repair := range map[string]string{"undo": "undo ks --late --merge --since SINCE@a3", "rollback": "keyspace rollback ks --to SINCE@a3"} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+				culprit, s := shell{bed, all[0]}, shell{bed, all[2]}
+				culprit.do("put ks/ttl old", "expire ks/ttl 10h", "counter add ks/n 100")
+				before := pause()
+				culprit.do("counter add ks/n 5000", "undo ks/n --since "+before)
+				nodetest.AwaitConverged(t, "ks", all...)
+				bed.split()
+				s.do("counter add ks/n 1")
+				want, since := s.exported(), pause()
+				culprit.do("put ks/ttl bad", "del ks/n")
+				bed.heal(all)
+				s.expect(strings.ReplaceAll(repair, "SINCE", since), codeOK, "2 put")
+				withoutVersions := regexp.MustCompile(`,?"(version|modified|origin)":"[^"]*"`)
+				if got, want := withoutVersions.ReplaceAllString(s.exported(), ""), withoutVersions.ReplaceAllString(want, ""); got != want {
+					t.Errorf("%s: got\n%s\nwant\n%s", repair, got, want)
+				}
+			})
+		})
+	}
 }
 
 func TestUndoOfUndoAfterPartition(t *testing.T) {

@@ -110,14 +110,21 @@ func undoIn(ctx context.Context, named *bulk.Target, o UndoOptions, approve func
 		}
 		c.Conn.ShowProgress("")
 	}
+	keepers := []*undoer{&u}
+	if len(u.others) > 0 {
+		if keepers, err = u.planTogether(ctx, &plan); err != nil {
+			return Plan{}, err
+		}
+		c.Conn.ShowProgress("")
+	}
 	plan.DryRun = o.DryRun
 	if err := approve(plan); err != nil || o.DryRun || plan.Put+plan.Deleted == 0 {
 		return plan, err
 	}
-	return u.execute(ctx, plan)
+	return u.execute(ctx, plan, keepers)
 }
 
-// An undoer is the state of one [Client.Undo].
+// An undoer is the state of one [Client.Undo] at one keeper of the history.
 type undoer struct {
 	*bulk.Target
 	since   client.Moment
@@ -125,6 +132,12 @@ type undoer struct {
 	bounded bool          // the user has given the period an end
 	skew    time.Duration // of the clock of the node that has the history, rounded down
 	maxSkew time.Duration // the same, rounded up
+
+	// These are set only if several keepers share the keys; see planTogether.
+	others    []undo.Keeper
+	secondary bool       // this is one of the first keeper's others
+	rows      []undo.Key // of the plan, including the unchanged keys
+	keys      []string   // those that this keeper executes, sorted
 
 	sparesMoves bool   // as in undo.Result
 	movedFrom   string // as in undo.Result
@@ -167,6 +180,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		}
 	}
 	p = Plan{Result: Result{Name: u.Name()}, Differences: []KeyPlan{}, Prefix: u.Prefix, Strong: u.Strong != nil}
+	u.rows = nil
 	for page := (client.Past{}); p.Node == "" || page.Next != ""; {
 		sent := time.Now()
 		if page, err = u.call(ctx, client.OpPlanUndo, page.Next); err != nil {
@@ -176,11 +190,15 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
 			u.sparesMoves, u.movedFrom, u.movedMs = page.Undo.SparesMoves, page.Undo.MovedFrom, page.Undo.MovedMs
 			u.returnedTo, u.maxSkew = page.Undo.ReturnedTo, page.Now.Sub(sent)
+			u.others = append(u.others, page.Undo.Others...) // a second plan names its node, and so gets none
 			p.To, p.Node, p.Planned = page.At.UTC(), page.Node, page.Now.UTC()
 		}
 		p.add(page)
 		p.Late, p.Equal, p.AtStart = max(p.Late, page.Late), p.Equal+page.Undo.Equal, p.AtStart+page.Undo.AtStart
-		p.Indirect += page.Undo.Indirect
+		if u.secondary || len(u.others) > 0 {
+			u.rows = append(append(u.rows, page.Undo.Keys...), page.Undo.Unchanged...)
+		}
+		p.Missed = p.Missed || page.Undo.Missed
 		p.addRestores(page.Undo)
 		u.Conn.ShowProgress("reading the history: " + display.Keys(p.Put+p.Deleted) + " to restore")
 	}
@@ -190,20 +208,29 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 	return p, nil
 }
 
-// execute returns what it has done, even if it fails.
-func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) {
+// execute has the keepers write their keys of the plan. It returns what they have done, even if one fails.
+func (u *undoer) execute(ctx context.Context, plan Plan, keepers []*undoer) (done Plan, err error) {
 	done = plan
-	done.Put, done.Deleted, done.Left, done.SkippedKeys, done.Differences = 0, 0, 0, nil, []KeyPlan{}
+	done.resetKeys()
 	done.UndoTo = timeAt(u.skew)
-	u.request.Write = undo.Write{ID: strings.ToLower(rand.Text()[:8]), Override: u.Settings.Frozen}
+	id := strings.ToLower(rand.Text()[:8])
+	pass := func(deletes bool) error {
+		for _, k := range keepers {
+			w := &k.request.Write
+			w.ID, w.Override, w.Deletes = id, u.Settings.Frozen, deletes
+			if err := k.write(ctx, &done, plan.Put+plan.Deleted); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
 	// A node that a runaway writer has filled takes the puts only after the deletes.
 	frees := slices.ContainsFunc(plan.Differences, func(d KeyPlan) bool { return d.reason == "" && d.Current != "" })
 	if frees && plan.Put > 0 {
-		u.request.Write.Deletes = true
-		err = u.write(ctx, &done, plan.Put+plan.Deleted)
+		err = pass(true)
 	}
-	if u.request.Write.Deletes = false; err == nil {
-		err = u.write(ctx, &done, plan.Put+plan.Deleted)
+	if err == nil {
+		err = pass(false)
 	}
 	done.Ended = timeAt(u.maxSkew + endSlack)
 	slices.SortStableFunc(done.Differences, func(a, b KeyPlan) int { return strings.Compare(a.Key, b.Key) })
@@ -220,11 +247,12 @@ func timeAt(skew time.Duration) time.Time {
 
 // write executes all pages once, and adds them to done.
 func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
-	freed := done.Put+done.Deleted > 0
+	freed, keys := done.Put+done.Deleted > 0, u.keys
 	for cursor, progress := "", time.Now(); ; {
 		written := min(done.Put+done.Deleted, total)
 		full := barWidth * written / total
 		u.Conn.ShowProgress(fmt.Sprintf("[%s%s] %s of %s", strings.Repeat("#", full), strings.Repeat("-", barWidth-full), display.Thousands(written), display.Keys(total)))
+		u.request.Keys = firstKeys(keys)
 		page, err := u.call(ctx, client.OpUndo, cursor)
 		if err != nil {
 			if !u.retries(err, time.Since(progress), freed) {
@@ -235,9 +263,14 @@ func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
 			}
 			continue
 		}
+		if u.secondary { // the first keeper covers the rest of the period
+			page.Gaps = nil
+		}
 		done.add(page)
 		done.Client, u.request.Write.NoWait = page.Undo.Client, u.request.Write.NoWait || page.Undo.Unconfirmed
-		if cursor, progress = page.Next, time.Now(); cursor == "" {
+		passed, _ := slices.BinarySearch(keys, page.Undo.NextKey)
+		keys = keys[passed:]
+		if cursor, progress = page.Next, time.Now(); cursor == "" || u.keys != nil && len(keys) == 0 {
 			return nil
 		}
 	}

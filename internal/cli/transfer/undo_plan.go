@@ -40,7 +40,8 @@ type Plan struct {
 	Planned      time.Time `json:"-"` // when Node began the plan
 	Ended        time.Time `json:"-"` // by the clock of Node, no write is later
 	OtherClients []string  `json:"-"` // see undo.Result
-	Indirect     int       `json:"-"` // see undo.Result
+	Missed       bool      `json:"-"` // see undo.Result
+	OtherNodes   []string  `json:"-"` // whose histories have been read besides that of Node
 }
 
 // Moment formats p.To or p.UndoTo for a flag. It names p.Node, because by another node's clock,
@@ -93,7 +94,8 @@ type KeyPlan struct {
 	Then    string   `json:"then"`           // the earlier value, or why the key is skipped
 	Diff    []string `json:"diff,omitempty"` // from the current to the earlier value, if either is shortened
 
-	reason undo.Reason
+	reason   undo.Reason
+	indirect bool // see undo.Key
 }
 
 // RoutineKind returns "" if even a long list must include d. Otherwise the list needs only a few
@@ -116,10 +118,24 @@ func (p *Plan) addRestores(r *undo.Result) {
 	}
 }
 
-// add takes one page of a plan or of its execution.
-func (p *Plan) add(page client.Past) {
-	for _, k := range page.Undo.Keys {
-		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason}
+// Indirect returns the keys whose earlier value may be outdated, because no history that was read has received their changes directly.
+func (p *Plan) Indirect() (keys []string) {
+	for _, d := range p.Differences {
+		if d.indirect && d.reason == "" {
+			keys = append(keys, d.Key)
+		}
+	}
+	return keys
+}
+
+// resetKeys forgets the keys that are written or skipped.
+func (p *Plan) resetKeys() {
+	p.Put, p.Deleted, p.Left, p.SkippedKeys, p.Differences = 0, 0, 0, nil, []KeyPlan{}
+}
+
+func (p *Plan) addKeys(keys []undo.Key) {
+	for _, k := range keys {
+		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason, indirect: k.DirectSinceMs == 0}
 		p.Count(k.Action)
 		if k.Action == undo.Skip {
 			d.Then = "(" + string(k.Reason) + ")"
@@ -127,6 +143,11 @@ func (p *Plan) add(page client.Past) {
 		}
 		p.Differences = append(p.Differences, d)
 	}
+}
+
+// add takes one page of a plan or of its execution.
+func (p *Plan) add(page client.Past) {
+	p.addKeys(page.Undo.Keys)
 	for _, gap := range page.Gaps {
 		// A gap that has not ended yet grows from page to page.
 		same := func(known client.PastGap) bool { return known.From.Equal(gap.From) }

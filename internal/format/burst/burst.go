@@ -287,6 +287,9 @@ func (b *Burst) summary() string {
 	if b.author.node != "" {
 		text += " at " + b.author.node
 	}
+	if b.late {
+		text += "; arrived late, so the command may also revert earlier writes to these keys (if you know when the mistake began, pass that time to --since instead)"
+	}
 	if b.skipped > 0 {
 		text += "; undo skips " + count(b.skipped, "change") + " (" + string(b.obstacle) + ")"
 	}

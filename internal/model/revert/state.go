@@ -104,6 +104,18 @@ func (s *state) isCleanup(ch change) bool {
 	return !slices.ContainsFunc(ch.removed, func(c *crdt.Cell) bool { return visible(c) && !lost(c) })
 }
 
+// isOutranked reports whether ch has only added plain values or map fields that have lost to a newer,
+// concurrent one on their arrival. s must be the state after ch.
+func (s *state) isOutranked(ch change) bool {
+	wins := func(c *crdt.Cell) bool {
+		beats := func(other *crdt.Cell) bool {
+			return other.Kind == c.Kind && other.Path == c.Path && other.Compare(c) > 0 && !passed(other.Expires, ch.atMs)
+		}
+		return c.Kind != crdt.KindRegister && c.Kind != crdt.KindMap || !slices.ContainsFunc(s.heads, beats)
+	}
+	return len(ch.removed) == 0 && len(ch.added) > 0 && !slices.ContainsFunc(ch.added, wins)
+}
+
 // isEphemeral reports whether ch has changed only ephemeral cells, which no undo touches.
 func (ch change) isEphemeral() bool {
 	cells := slices.Concat(ch.added, ch.removed)

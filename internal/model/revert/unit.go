@@ -58,6 +58,9 @@ func (u *unit) back(ch change) {
 		}
 		return
 	}
+	if ch.choice == Unselected && !ch.overdue && u.state.isOutranked(ch) { // it counts as made before the run
+		return
+	}
 	if u.rest != nil {
 		u.rest.back(ch)
 	}

@@ -2,6 +2,8 @@
 // types live here to keep them out of the public API. Package revert has the planner.
 package undo
 
+import "time"
+
 // A Request selects changes in the history of a keyspace. The call supplies the prefix of the
 // keys, and the time of the oldest change to select.
 type Request struct {
@@ -37,6 +39,9 @@ type Request struct {
 	Pinned bool `json:"pinned,omitempty"`
 	// Fences are the prefixes of a strong keyspace that are or were in an eventual keyspace.
 	Fences [][]byte `json:"fences,omitempty"`
+
+	// Keys, if not empty, limits a page to these sorted keys. The page ends after the last one.
+	Keys [][]byte `json:"keys,omitempty"`
 
 	// Counters, if not nil, replaces the selection. A restore or an import has the node give these keys
 	// their values, because only the history knows the running totals that a delete has removed.
@@ -114,9 +119,14 @@ type Result struct {
 	Equal   int     // keys that need no write
 	// AtStart counts the changes at exactly the time of a rollback, which it does not revert.
 	AtStart int
-	// Indirect counts the listed keys with a change that may be selected, and that is overdue or has come
-	// from anti-entropy. Such a change may hide earlier ones, which another node's history may have.
-	Indirect int
+	// Unchanged lists the keys that Equal counts, in the plan for an undo of an eventual keyspace.
+	Unchanged []Key
+	// NextKey is the key at which the next page starts.
+	NextKey string
+	// Missed is true if some write in the period has reached the node late, or only by anti-entropy. Unless the call
+	// names a node, Others then has the other keepers, which may know more.
+	Missed bool
+	Others []Keeper
 	// PlainCounters is true if a counter is repaired as by version 0.5, whose concurrent repairs add up.
 	PlainCounters bool
 	// Restores counts the selected changes that a restore or an import has made to the keys that
@@ -143,11 +153,20 @@ type Result struct {
 	ReturnedTo string
 }
 
+// A Keeper is a node that has the history of a keyspace.
+type Keeper struct {
+	Node string
+	Skew time.Duration // how far its clock is ahead of that of the node that has made the plan; 0 up to a second
+}
+
 // A Key is what an undo does with one key.
 type Key struct {
 	Key    string
 	Action Action
 	Reason Reason // only for Skip
+	// DirectSinceMs is the Unix time of the key's oldest selected change, if the node has received each of them in
+	// time and as it was made. Otherwise it is 0, and another keeper may know more about the key.
+	DirectSinceMs int64
 	// Current and Then describe the values for people, in one short line each.
 	Current, Then string
 	// CurrentValue and ThenValue are set in a plan if both values are plain, and a description

@@ -14,13 +14,14 @@ import (
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
+	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
 const (
 	// stragglerTimeout is how long a read waits for the other keepers once one has the whole answer.
 	stragglerTimeout = time.Second
-	// gapTimeout applies instead if that answer has a gap. A keeper with more history takes longer to read it.
+	// gapTimeout applies instead if that answer has a gap, or has missed writes. A keeper with more history takes longer to read it.
 	gapTimeout = 30 * time.Second
 )
 
@@ -95,7 +96,7 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 		wg.Go(func() {
 			switch pages[i], errs[i] = k.ask(ctx, keeper.name, c); {
 			case errs[i] != nil:
-			case pages[i].Gap == "":
+			case pages[i].Gap == "" && !missesWrites(pages[i]):
 				afterWhole()
 			default:
 				afterGap()
@@ -124,12 +125,16 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 		}
 	}
 	if len(answers) > 0 { // of equal answers, MinFunc returns that of the most senior node
-		return slices.MinFunc(answers, func(a, b client.Past) int {
+		best := slices.MinFunc(answers, func(a, b client.Past) int {
 			return cmp.Or(
 				cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(len(a.Gaps), len(b.Gaps)),
-				cmp.Compare(indirect(a), indirect(b)), cmp.Compare(a.Late, b.Late), cmp.Compare(a.Repaired, b.Repaired),
+				cmp.Compare(a.Late, b.Late), cmp.Compare(a.Repaired, b.Repaired),
 			)
-		}), nil
+		})
+		if missesWrites(best) {
+			best.Undo.Others = otherKeepers(answers, best)
+		}
+		return best, nil
 	}
 	switch why := strings.Join(reasons, "; "); {
 	case unreached && why == "":
@@ -141,13 +146,20 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 	}
 }
 
-// indirect returns undo.Result.Indirect, or an estimate if the keeper runs version 0.5. It is 0 unless p plans an undo.
-func indirect(p client.Past) int {
-	switch {
-	case p.Undo == nil || p.Undo.Request.Rollback:
-		return 0
-	case !p.Undo.SparesMoves:
-		return p.Repaired
+// missesWrites reports whether p plans an undo for which other keepers may know more.
+func missesWrites(p client.Past) bool { return p.Undo != nil && p.Undo.Missed }
+
+// otherKeepers returns the nodes of the answers besides best that can plan a part of its undo.
+func otherKeepers(answers []client.Past, best client.Past) (others []undo.Keeper) {
+	for _, p := range answers {
+		if p.Node == best.Node || !p.Undo.SparesMoves { // version 0.5 cannot
+			continue
+		}
+		other := undo.Keeper{Node: p.Node}
+		if skew := p.Now.Sub(best.Now); skew.Abs() > minSkew {
+			other.Skew = skew
+		}
+		others = append(others, other)
 	}
-	return p.Undo.Indirect
+	return others
 }

@@ -45,6 +45,7 @@ func (c cursor) String() string {
 type page struct {
 	client.Past
 	start cursor
+	next  cursor // as in Next
 	limit int
 	bytes int
 }
@@ -97,7 +98,7 @@ func (p *page) full(next cursor) bool {
 func (p *page) continueAt(next cursor) {
 	next.Node, next.AtMs = p.Node, p.start.AtMs
 	next.Removed = next.Removed || p.start.Removed
-	p.Next = next.String()
+	p.next, p.Next = next, next.String()
 }
 
 func (p *page) addContent(c client.Change) {

@@ -53,7 +53,8 @@ type undoer struct {
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
 	repair.Write
-	strong strongKey
+	strong        strongKey
+	directSinceMs int64 // see undo.Key
 }
 
 // undo fills the page of r.
@@ -104,11 +105,16 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 		u.endLarge()
 	}
 	u.list(writes)
+	u.result.NextKey, u.request.Keys = u.next.Key, nil // the result need not repeat the keys
+	u.result.Missed = u.isShared() && (u.Repaired > 0 || u.coverage.Delayed)
 	if err == nil {
 		u.parkConsul()
 	}
 	return err
 }
+
+// isShared reports whether other keepers can take over some keys. A rollback restores the state of one node.
+func (u *undoer) isShared() bool { return u.space == nil && !u.request.Rollback }
 
 // reusesName reports whether a removed keyspace has had the name of id.
 func (k *Keeper) reusesName(id holdings.ID) bool {
@@ -138,7 +144,7 @@ func (u *undoer) pin(ctx context.Context) (err error) {
 		q.Fences, err = u.fences(ctx)
 	case !q.Rollback && (q.UntilMs == 0 || q.UntilMs > u.Now.UnixMilli()):
 		q.UntilMs = u.Now.UnixMilli()
-	case !q.Rollback && u.call.Past.Node == "": // the time of a named node's history is that of an arrival
+	case !q.Rollback && u.call.Past.Node == "": // the times that "meshkv history" prints name a node, and are those of arrivals
 		q.ArrivedMs = u.Now.UnixMilli()
 	}
 	return err
@@ -153,11 +159,20 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 	}
 	countsAll := u.request.Rollback && !writes
 	changedOnly := !u.request.Rollback || writes && u.request.Write.Deletes // a key expires without a change
+	only, limited := u.request.Keys, len(u.request.Keys) > 0
 	err := u.eachKey(ctx, changedOnly, func(t *undolog.Timeline) (bool, error) {
-		if next := (cursor{Key: t.Key}); writes && len(u.keys) == pageWrites {
+		for len(only) > 0 && string(only[0]) < t.Key {
+			only = only[1:]
+		}
+		if len(only) > 0 && string(only[0]) != t.Key {
+			return true, nil
+		}
+		next := cursor{Key: t.Key}
+		if writes && len(u.keys) == pageWrites || limited && len(only) == 0 {
 			u.continueAt(next)
 			return false, nil
-		} else if u.full(next) {
+		}
+		if u.full(next) {
 			return false, nil
 		}
 		k, selected, err := u.planKey(ctx, t)
@@ -176,6 +191,10 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 			u.keys, u.bytes = append(u.keys, k), u.bytes+k.size()
 		case selected && !countsAll, countsAll && k.Exists:
 			u.result.Equal++
+			if u.isShared() && !writes {
+				u.result.Unchanged = append(u.result.Unchanged, undo.Key{Key: k.Key, DirectSinceMs: k.directSinceMs})
+				u.bytes += itemBytes + len(k.Key)
+			}
 		}
 		return true, nil
 	})
@@ -227,8 +246,8 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
 	u.result.AtStart += r.atStart
-	if r.indirect && !u.request.Rollback && (k.Action != "" || k.Skipped != "") {
-		u.result.Indirect++
+	if !r.indirect {
+		k.directSinceMs = r.oldestMs
 	}
 	if k.Action != "" {
 		u.result.Restores += r.restores
@@ -325,7 +344,7 @@ func (k *plannedKey) size() int {
 // list adds u.keys to the result.
 func (u *undoer) list(executed bool) {
 	for _, k := range u.keys {
-		listed := undo.Key{Key: k.Key, Action: k.Action, Current: describeValue(k.Have), Then: describeValue(k.Want)}
+		listed := undo.Key{Key: k.Key, Action: k.Action, DirectSinceMs: k.directSinceMs, Current: describeValue(k.Have), Then: describeValue(k.Want)}
 		if k.Action != "" {
 			if !executed && k.Have.Kind == crdt.KindRegister && k.Want.Kind == crdt.KindRegister {
 				if have, want := k.Have.Parts[0].Value, k.Want.Parts[0].Value; display.Truncated(have) || display.Truncated(want) {
@@ -339,7 +358,7 @@ func (u *undoer) list(executed bool) {
 		}
 		// The pass for the deletes leaves the skipped keys to the second pass, which sees them again.
 		if k.Skipped != "" && !(executed && u.request.Write.Deletes) {
-			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
+			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, DirectSinceMs: k.directSinceMs, Current: listed.Current})
 		}
 	}
 	u.result.Unreachable = append(u.result.Unreachable, u.unreachable()...) // awaitReplicas may have found more

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 	"strings"
@@ -23,8 +24,9 @@ type stepNotes struct {
 	written      bool  // an earlier pass of this undo has written the key
 	afterRemoval bool  // some change may be the restore of a removed keyspace
 	undated      bool  // a late delete without a time has removed a value; see stepReader.step
-	indirect     bool  // see undo.Result.Indirect
+	indirect     bool  // some change is indirect; see isIndirect
 	selectedMs   int64 // the time of the newest selected change
+	oldestMs     int64 // that of the oldest
 	atStart      int   // see undo.Result, also for the other fields
 	restores     int
 	restoredMs   int64
@@ -70,7 +72,7 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	r.undated = r.undated || step.Choice == revert.Late && s.Undated() && slices.ContainsFunc(s.Removed, isWholeValue)
 	r.indirect = r.indirect || isIndirect(s, step.Choice)
 	if step.Choice == revert.Selected {
-		r.selectedMs = max(r.selectedMs, s.AtMs)
+		r.selectedMs, r.oldestMs = max(r.selectedMs, s.AtMs), min(cmp.Or(r.oldestMs, s.AtMs), s.AtMs)
 	}
 	if step.Choice == revert.Selected && restores && !r.undoer.cancelsOut(s) {
 		r.restores++
@@ -88,7 +90,7 @@ func isWholeValue(c *crdt.Cell) bool {
 func isIndirect(s *undolog.Step, choice revert.Choice) bool {
 	switch choice {
 	case revert.Selected, revert.Unknown:
-		return s.Reconciled()
+		return s.Reconciled() || s.MadeBefore(s.AtMs)
 	case revert.Late:
 		return s.Undated()
 	}
