@@ -91,8 +91,8 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():
-		since := plan.Moment(plan.To)
-		if len(plan.OtherNodes) > 0 || o.Request.Late && o.Since.Node == "" { // a node would exclude the other histories, and the overdue changes
+		since := plan.Since(plan.To)
+		if o.Request.Late && o.Since.Node == "" { // a node would exclude the overdue changes
 			since = display.Timestamp(plan.To)
 		}
 		fmt.Fprintf(a.stderr, "meshkv: the undo has stopped partway; to finish it, repeat the command with --since %s --until %s\n",
@@ -181,14 +181,14 @@ func (a *app) notePlan(p transfer.Plan) {
 	a.noteUnreachable(p.Unreachable)
 }
 
-// noteMissedWrites says what follows from the writes that have reached a history late.
+// noteMissedWrites names the other histories that a plan has read, and warns if late writes may make it wrong.
 func noteMissedWrites(w io.Writer, p transfer.Plan, o transfer.UndoOptions) {
 	if len(p.OtherNodes) > 0 {
 		fmt.Fprintf(w, "meshkv: also reading the history of %s, because some writes have reached %s late\n", display.Printable(strings.Join(p.OtherNodes, ", ")), display.Printable(p.Node))
 	}
 	switch keys := p.Indirect(); {
 	case o.Request.Rollback && p.Late > 0:
-		fmt.Fprintf(w, "meshkv: the rollback reverts those changes too; to keep them, use 'meshkv undo' with --since %s\n", display.Timestamp(p.To))
+		fmt.Fprintf(w, "meshkv: the rollback also reverts the earlier changes that arrived after that time; to keep them, use 'meshkv undo' with --since %s\n", display.Timestamp(p.To))
 	case !o.Request.Rollback && p.Missed && len(keys) > 0:
 		advice := ""
 		if o.Since.Node != "" {
@@ -209,7 +209,7 @@ func noteRestores(w io.Writer, p transfer.Plan, rollback bool) {
 		flag = "--to"
 	}
 	fmt.Fprintf(w, "meshkv: this reverts a restore or an import (%s); to keep it, use %s %s\n",
-		display.Plural(p.Restores, "change"), flag, display.ShellQuote(p.Moment(p.Restored.Add(time.Millisecond))))
+		display.Plural(p.Restores, "change"), flag, display.ShellQuote(p.Since(p.Restored.Add(time.Millisecond))))
 }
 
 func (a *app) noteUnreachable(nodes []string) {

@@ -71,6 +71,7 @@ func (bed *testbed) split() {
 func (bed *testbed) heal(all []*nodetest.Machine) {
 	nodetest.Settle(time.Minute)
 	bed.cluster.Net.Heal()
+	nodetest.Settle(30 * time.Second) // equal contents do not show that every link is back
 	nodetest.AwaitConverged(bed.t, "ks", all...)
 }
 
@@ -209,6 +210,129 @@ func TestUndoReadsHistoryOfEachSide(t *testing.T) {
 			})
 		})
 	}
+}
+
+// In each case, only one of the histories leads to the good value. a3 is alone on its side.
+func TestUndoChoosesHistoryOfKey(t *testing.T) {
+	skewed := func(skew time.Duration) func(a1, a3 shell, startPeriod func()) {
+		return func(_, a3 shell, startPeriod func()) {
+			a3.m.SkewClock(skew)
+			a3.do("put ks/k good")
+			startPeriod()
+			a3.do("put ks/k bad1")
+			nodetest.Settle(3 * time.Second)
+			a3.do("put ks/k bad2")
+		}
+	}
+	for name, c := range map[string]struct {
+		before      string // the value before the partition
+		partitioned func(a1, a3 shell, startPeriod func())
+	}{
+		"fast clock": {"v0", skewed(800 * time.Millisecond)},
+		"slow clock": {"v0", skewed(-800 * time.Millisecond)},
+		"both sides": {"v0", func(a1, a3 shell, startPeriod func()) {
+			a3.do("put ks/k good")
+			startPeriod()
+			a3.do("del ks/k")
+			nodetest.Settle(3 * time.Second)
+			a1.do("put ks/k bad")
+		}},
+		"gap": {"good", func(_, a3 shell, startPeriod func()) {
+			startPeriod()
+			a3.m.Disk.SetFree(200 << 20)
+			nodetest.Settle(15 * time.Second)
+			a3.do("put ks/k bad1")
+			a3.m.Disk.SetFree(1 << 34)
+			nodetest.Settle(30 * time.Second)
+			a3.do("put ks/k bad2")
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+				a1, a3 := shell{bed, all[0]}, shell{bed, all[2]}
+				a1.do("put ks/k " + c.before)
+				nodetest.AwaitConverged(t, "ks", all...)
+				bed.cutOff("a3", "a1", "a2")
+				nodetest.Settle(2 * time.Minute)
+				a1.do("put ks/p 1", "put ks/q 1", "put ks/r 1") // these reach a3 late, so its history is not the first
+				nodetest.Settle(10 * time.Second)
+				var since string
+				c.partitioned(a1, a3, func() {
+					nodetest.Settle(300 * time.Millisecond)
+					since = time.Now().UTC().Format(time.RFC3339Nano)
+					nodetest.Settle(300 * time.Millisecond)
+				})
+				bed.heal(all)
+				a1.expect("undo ks --since "+since, codeOK, "history of node a[12](?s:.*)also reading")
+				a1.values("k=good p=1 q=1 r=1")
+			})
+		})
+	}
+}
+
+// A node that is cut off starts to keep a history, which lacks the first mistake.
+func TestUndoDistrustsNewHistory(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		s, edge := shell{bed, all[0]}, shell{bed, all[3]}
+		s.do("put ks/k good")
+		nodetest.Settle(time.Minute)
+		bed.cutOff("a4", "a1", "a2", "a3")
+		since := pause()
+		edge.do("put ks/k bad1")
+		nodetest.Settle(2 * time.Minute)
+		edge.do("put ks/k bad2")
+		bed.heal(all)
+		s.expect("undo ks --since "+since, codeOK, "also reading the history of .*a4")
+		s.values("k=good")
+	})
+}
+
+// The history of a1 starts the key with the write of the first undo.
+func TestRepeatedUndoKeepsKeyFromOtherHistory(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		s, other := shell{bed, all[0]}, shell{bed, all[2]}
+		s.do("put ks/a 1")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.split()
+		other.do("put ks/new good")
+		since := pause()
+		other.do("del ks/new")
+		bed.heal(all)
+		r := s.expect("undo ks --since "+since, codeOK, "1 put")
+		s.expect("undo ks --since "+since+"@a1", codeOK, `skip +new .*an earlier undo`)
+		s.values("a=1 new=good")
+		s.do(suggestedUndo(t, r.stderr, "to undo this"))
+		s.values("a=1")
+	})
+}
+
+func TestUndoOfConsulFlagsAfterPartition(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		first := bed.newAgent("host-1")
+		at := first.sys.machine.Host.Addr(8500)
+		first.withFlags("--server", "--bootstrap-servers", "host-1", "--consul", at).start()
+		second := bed.newAgent("host-2", first.bind).start()
+		first.awaitAlive(2)
+		b := &consulBed{testbed: bed, t: t, api: first.http, consul: at}
+		b.write("app/c=1:3")
+		b.move(true)
+		nodetest.Settle(time.Minute)
+		since := b.now()
+		b.write("app/c=1:6")
+		nodetest.Settle(time.Second)
+		bed.cutOff(first.sys.machine.Name(), second.sys.machine.Name())
+		nodetest.Settle(2 * time.Minute)
+		bed.must("put", "config/x", "2", "--addr", second.http)
+		bed.must("put", "config/y", "2", "--addr", first.http)
+		bed.cluster.Net.Heal()
+		nodetest.Settle(2 * time.Minute)
+		b.run("undo consul/app/c --since "+since).expect(t, codeOK, "also reading")
+		nodetest.Settle(time.Second)
+		b.want("app/c=1:3 app/x=2:0 app/y=2:0")
+	})
 }
 
 // Each keeper's keys take several calls.

@@ -134,7 +134,7 @@ type undoer struct {
 	maxSkew time.Duration // the same, rounded up
 
 	// These are set only if several keepers share the keys; see planTogether.
-	others    []undo.Keeper
+	others    []string
 	secondary bool       // this is one of the first keeper's others
 	rows      []undo.Key // of the plan, including the unchanged keys
 	keys      []string   // those that this keeper executes, sorted
@@ -190,7 +190,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
 			u.sparesMoves, u.movedFrom, u.movedMs = page.Undo.SparesMoves, page.Undo.MovedFrom, page.Undo.MovedMs
 			u.returnedTo, u.maxSkew = page.Undo.ReturnedTo, page.Now.Sub(sent)
-			u.others = append(u.others, page.Undo.Others...) // a second plan names its node, and so gets none
+			u.others = append(u.others, page.Undo.OtherKeepers...) // a second plan names its node, and so gets none
 			p.To, p.Node, p.Planned = page.At.UTC(), page.Node, page.Now.UTC()
 		}
 		p.add(page)
@@ -263,7 +263,7 @@ func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
 			}
 			continue
 		}
-		if u.secondary { // the first keeper covers the rest of the period
+		if u.secondary { // a key that may have changed in its gaps has stayed with the first keeper
 			page.Gaps = nil
 		}
 		done.add(page)

@@ -25,34 +25,42 @@ const (
 // maxLag is how much later than another keeper a keeper may receive the same change directly.
 const maxLag = time.Second
 
-// A claim is one keeper's plan for a key.
+// A claim is one keeper's plan for a key. A key that is restored in part has two rows.
 type claim struct {
 	keeper *undoer
 	rows   []undo.Key
 }
 
-func (c claim) isDirect() bool { return c.keeper != nil && c.rows[0].DirectSinceMs != 0 }
-
-// timeOf returns row.DirectSinceMs as the time since the start of the period, which no skew affects.
-func (u *undoer) timeOf(row undo.Key) time.Duration {
-	return time.UnixMilli(row.DirectSinceMs).Sub(u.since.At)
+// beats reports whether c rests on a better history than other, which may be the zero claim. The oldest change
+// decides which value returns, so it must be direct, and the other keeper must have no older one.
+func (c claim) beats(other claim) bool {
+	ours := c.rows[0].Evidence
+	if ours.DirectSinceMs == 0 || other.keeper == nil {
+		return ours.DirectSinceMs != 0
+	}
+	theirs := other.rows[0].Evidence
+	lead := time.UnixMilli(theirs.DirectSinceMs).Sub(other.keeper.since.At) - time.UnixMilli(ours.DirectSinceMs).Sub(c.keeper.since.At)
+	return theirs.DirectSinceMs == 0 || lead > maxLag || lead >= -maxLag && theirs.Indirect && !ours.Indirect
 }
 
 // planTogether replaces the keys in p, the plan of u, with the best of all keepers' plans. It returns the
 // undoers that must execute the result.
 func (u *undoer) planTogether(ctx context.Context, p *Plan) ([]*undoer, error) {
 	keepers := []*undoer{u}
-	for _, k := range u.others {
-		other := u.at(k)
-		theirs, err := other.plan(ctx)
+	for _, node := range u.others {
+		other, err := u.at(ctx, node)
+		var theirs Plan
+		if err == nil {
+			theirs, err = other.plan(ctx)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("read the history of node %s: %w; to read only that of %s, pass --since %s",
-				display.Printable(k.Node), err, display.Printable(p.Node), display.ShellQuote(p.Moment(p.To)))
+				display.Printable(node), err, display.Printable(p.Node), display.ShellQuote(p.Moment(p.To)))
 		}
 		if theirs.Restores > p.Restores { // anti-entropy does not say which writes a restore has made
-			p.Restores, p.Restored = theirs.Restores, theirs.Restored.Add(-k.Skew)
+			p.Restores, p.Restored = theirs.Restores, p.To.Add(theirs.Restored.Sub(theirs.To))
 		}
-		keepers, p.OtherNodes = append(keepers, other), append(p.OtherNodes, k.Node)
+		keepers, p.OtherNodes = append(keepers, other), append(p.OtherNodes, node)
 	}
 
 	claims := chooseClaims(keepers)
@@ -70,16 +78,16 @@ func (u *undoer) planTogether(ctx context.Context, p *Plan) ([]*undoer, error) {
 	return slices.DeleteFunc(keepers, func(k *undoer) bool { return len(k.keys) == 0 }), nil
 }
 
-// chooseClaims returns, for each key, the direct plan that reaches back furthest, or else that of the first keeper.
+// chooseClaims returns the best claim for each key. That of the first keeper stands unless another one beats it.
 func chooseClaims(keepers []*undoer) map[string]claim {
 	claims := make(map[string]claim)
 	for i, k := range keepers {
 		for _, row := range k.rows {
-			switch c := claims[row.Key]; {
-			case c.keeper == k:
-				claims[row.Key] = claim{k, append(c.rows, row)}
-			case i == 0, row.DirectSinceMs != 0 && (!c.isDirect() || k.timeOf(row)+maxLag < c.keeper.timeOf(c.rows[0])):
-				claims[row.Key] = claim{k, []undo.Key{row}}
+			switch best, c := claims[row.Key], (claim{k, []undo.Key{row}}); {
+			case best.keeper == k:
+				claims[row.Key] = claim{k, append(best.rows, row)}
+			case i == 0, c.beats(best):
+				claims[row.Key] = c
 			}
 		}
 		k.rows = nil
@@ -88,14 +96,32 @@ func chooseClaims(keepers []*undoer) map[string]claim {
 }
 
 // at returns an undoer for the same selection, by the clock of another keeper.
-func (u *undoer) at(k undo.Keeper) *undoer {
-	other := &undoer{Target: u.Target, since: client.Moment{At: u.since.At.Add(k.Skew), Node: k.Node}, request: u.request, secondary: true}
+func (u *undoer) at(ctx context.Context, node string) (*undoer, error) {
+	ours, ourError, err := u.measureClock(ctx, u.since.Node)
+	if err != nil {
+		return nil, err
+	}
+	theirs, theirError, err := u.measureClock(ctx, node)
+	skew := (theirs - ours).Round(time.Millisecond)
+	if skew.Abs() <= ourError+theirError {
+		skew = 0
+	}
+	other := &undoer{Target: u.Target, since: client.Moment{At: u.since.At.Add(skew), Node: node}, request: u.request, secondary: true}
 	for _, ms := range []*int64{&other.request.UntilMs, &other.request.ArrivedMs} {
 		if *ms != 0 {
-			*ms = time.UnixMilli(*ms).Add(k.Skew).UnixMilli()
+			*ms += skew.Milliseconds()
 		}
 	}
-	return other
+	return other, err
+}
+
+// measureClock returns how far a keeper's clock is ahead of the local one. It asks for a plan for no counters, which reads no history.
+func (u *undoer) measureClock(ctx context.Context, node string) (skew, maxError time.Duration, err error) {
+	probe := undoer{Target: u.Target, since: client.Moment{Node: node}, request: undo.Request{Counters: new(undo.Counters)}}
+	sent := time.Now()
+	page, err := probe.call(ctx, client.OpPlanUndo, "")
+	maxError = time.Since(sent) / 2
+	return page.Now.Sub(sent) - maxError, maxError, err
 }
 
 // firstKeys returns as many of keys as fit in one call.

@@ -50,6 +50,14 @@ func (p *Plan) Moment(t time.Time) string {
 	return display.Timestamp(t) + "@" + display.Printable(p.Node)
 }
 
+// Since formats t as the start of another selection. It is like Moment, but names no node if p has needed several.
+func (p *Plan) Since(t time.Time) string {
+	if len(p.OtherNodes) > 0 {
+		return display.Timestamp(t)
+	}
+	return p.Moment(t)
+}
+
 // Skipped returns the keys that are skipped for the given reason.
 func (p *Plan) Skipped(reason undo.Reason) (keys []string) {
 	for _, d := range p.Differences {
@@ -95,7 +103,7 @@ type KeyPlan struct {
 	Diff    []string `json:"diff,omitempty"` // from the current to the earlier value, if either is shortened
 
 	reason   undo.Reason
-	indirect bool // see undo.Key
+	indirect bool // see undo.Evidence
 }
 
 // RoutineKind returns "" if even a long list must include d. Otherwise the list needs only a few
@@ -135,7 +143,7 @@ func (p *Plan) resetKeys() {
 
 func (p *Plan) addKeys(keys []undo.Key) {
 	for _, k := range keys {
-		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason, indirect: k.DirectSinceMs == 0}
+		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason, indirect: k.Evidence.Indirect}
 		p.Count(k.Action)
 		if k.Action == undo.Skip {
 			d.Then = "(" + string(k.Reason) + ")"

@@ -58,7 +58,7 @@ func (u *unit) back(ch change) {
 		}
 		return
 	}
-	if ch.choice == Unselected && !ch.overdue && u.state.isOutranked(ch) { // it counts as made before the run
+	if ch.choice == Unselected && !ch.overdue && u.state.isOutranked(ch) { // the losing put stays in the state, as if it preceded the run
 		return
 	}
 	if u.rest != nil {

@@ -2,8 +2,6 @@
 // types live here to keep them out of the public API. Package revert has the planner.
 package undo
 
-import "time"
-
 // A Request selects changes in the history of a keyspace. The call supplies the prefix of the
 // keys, and the time of the oldest change to select.
 type Request struct {
@@ -97,6 +95,7 @@ const (
 	Late      Reason = "written before --since, as far as is known, and arrived later; --late reverts it too"
 	Overdue   Reason = "written before --until, as far as is known, and arrived later; --late reverts it too"
 	Unknown   Reason = "the history does not say who changed it, or when"
+	Undone    Reason = "an earlier undo has restored it, perhaps from another node's history; to revert that, run the command that it has printed"
 	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"
 	Expired   Reason = "the earlier value has expired"
@@ -123,10 +122,10 @@ type Result struct {
 	Unchanged []Key
 	// NextKey is the key at which the next page starts.
 	NextKey string
-	// Missed is true if some write in the period has reached the node late, or only by anti-entropy. Unless the call
-	// names a node, Others then has the other keepers, which may know more.
+	// Missed is true if some write in the period has reached the node late, or only by anti-entropy.
 	Missed bool
-	Others []Keeper
+	// OtherKeepers is set if Missed is true, and the call names no node. Their histories may know more.
+	OtherKeepers []string
 	// PlainCounters is true if a counter is repaired as by version 0.5, whose concurrent repairs add up.
 	PlainCounters bool
 	// Restores counts the selected changes that a restore or an import has made to the keys that
@@ -153,20 +152,22 @@ type Result struct {
 	ReturnedTo string
 }
 
-// A Keeper is a node that has the history of a keyspace.
-type Keeper struct {
-	Node string
-	Skew time.Duration // how far its clock is ahead of that of the node that has made the plan; 0 up to a second
+// Evidence says how well a node's history knows the changes of a key that may be selected. A change is
+// direct if it has arrived as it was made, and certainly belongs to the period.
+type Evidence struct {
+	// DirectSinceMs is the Unix time of the oldest change. It is 0 unless that change is direct, and the
+	// history can decide on all others.
+	DirectSinceMs int64
+	// Indirect is true if some change is not direct, so the plan may lack a value that was overwritten.
+	Indirect bool
 }
 
 // A Key is what an undo does with one key.
 type Key struct {
-	Key    string
-	Action Action
-	Reason Reason // only for Skip
-	// DirectSinceMs is the Unix time of the key's oldest selected change, if the node has received each of them in
-	// time and as it was made. Otherwise it is 0, and another keeper may know more about the key.
-	DirectSinceMs int64
+	Key      string
+	Action   Action
+	Reason   Reason // only for Skip
+	Evidence Evidence
 	// Current and Then describe the values for people, in one short line each.
 	Current, Then string
 	// CurrentValue and ThenValue are set in a plan if both values are plain, and a description

@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
-	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
@@ -132,7 +131,7 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 			)
 		})
 		if missesWrites(best) {
-			best.Undo.Others = otherKeepers(answers, best)
+			best.Undo.OtherKeepers = otherKeepers(answers, best)
 		}
 		return best, nil
 	}
@@ -150,16 +149,11 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 func missesWrites(p client.Past) bool { return p.Undo != nil && p.Undo.Missed }
 
 // otherKeepers returns the nodes of the answers besides best that can plan a part of its undo.
-func otherKeepers(answers []client.Past, best client.Past) (others []undo.Keeper) {
+func otherKeepers(answers []client.Past, best client.Past) (others []string) {
 	for _, p := range answers {
-		if p.Node == best.Node || !p.Undo.SparesMoves { // version 0.5 cannot
-			continue
+		if p.Node != best.Node && p.Undo.SparesMoves { // version 0.5 cannot
+			others = append(others, p.Node)
 		}
-		other := undo.Keeper{Node: p.Node}
-		if skew := p.Now.Sub(best.Now); skew.Abs() > minSkew {
-			other.Skew = skew
-		}
-		others = append(others, other)
 	}
 	return others
 }

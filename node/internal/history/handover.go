@@ -33,7 +33,7 @@ const (
 	// stallTimeout is how long a leaving node waits for a successor that makes no progress.
 	stallTimeout = 10 * time.Second
 	pollInterval = 200 * time.Millisecond
-	// minSkew is the smallest difference of clocks for which times from another keeper are corrected.
+	// minSkew is the smallest difference of clocks for which inherited times are corrected.
 	minSkew = time.Second
 )
 

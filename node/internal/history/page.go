@@ -45,7 +45,7 @@ func (c cursor) String() string {
 type page struct {
 	client.Past
 	start cursor
-	next  cursor // as in Next
+	next  cursor // what Next encodes
 	limit int
 	bytes int
 }

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -48,13 +47,15 @@ type undoer struct {
 	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. Any change
 	// that creates a value before the last restore has ended may then be a restore that the history has not marked.
 	spansRemoval bool
+	startsLate   bool // the history starts within the period
 }
 
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
 	repair.Write
-	strong        strongKey
-	directSinceMs int64 // see undo.Key
+	strong     strongKey
+	evidence   undo.Evidence
+	undoesUndo bool // it deletes a key that an undo has created, although the request does not name that undo
 }
 
 // undo fills the page of r.
@@ -76,6 +77,7 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	}
 	if reach, ok := r.log.Reach(); ok && u.sinceMs < reach.Start.ToMs {
 		agedOut := reach.Trimmed && !reach.Evicted // a large restore may have evicted its own start
+		u.startsLate = true
 		u.spansRemoval = !agedOut && k.reusesName(idOf(r.log))
 	}
 	r.query.AtMs, r.query.Exact = r.start.AtMs-1, u.request.OneKey
@@ -106,15 +108,15 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	}
 	u.list(writes)
 	u.result.NextKey, u.request.Keys = u.next.Key, nil // the result need not repeat the keys
-	u.result.Missed = u.isShared() && (u.Repaired > 0 || u.coverage.Delayed)
+	u.result.Missed = u.readsOtherKeepers() && (u.Repaired > 0 || u.coverage.Delayed)
 	if err == nil {
 		u.parkConsul()
 	}
 	return err
 }
 
-// isShared reports whether other keepers can take over some keys. A rollback restores the state of one node.
-func (u *undoer) isShared() bool { return u.space == nil && !u.request.Rollback }
+// readsOtherKeepers reports whether the client may leave some keys to other keepers. A rollback restores the state of one node.
+func (u *undoer) readsOtherKeepers() bool { return u.space == nil && !u.request.Rollback }
 
 // reusesName reports whether a removed keyspace has had the name of id.
 func (k *Keeper) reusesName(id holdings.ID) bool {
@@ -123,31 +125,6 @@ func (k *Keeper) reusesName(id holdings.ID) bool {
 	}
 	e, _ := k.cfg.Strong.Entry(id.Name)
 	return e.Keyspace.Gen > 1
-}
-
-// pin limits the first page's request to the changes that exist now. A rollback of an eventual
-// keyspace also reverts the later ones.
-func (u *undoer) pin(ctx context.Context) (err error) {
-	q := u.request
-	if q.Pinned {
-		return nil
-	}
-	if q.Pinned = true; q.UntilMs == 0 && q.UntilAgoMs != 0 {
-		q.UntilMs = u.Now.UnixMilli() - q.UntilAgoMs
-	}
-	if q.UntilMs != 0 && q.UntilMs < u.sinceMs {
-		return fmt.Errorf("%w: the end of the period, %s, is before its start, %s", client.ErrBadRequest, display.Timestamp(time.UnixMilli(q.UntilMs)), display.Timestamp(u.At))
-	}
-	switch {
-	case u.space != nil:
-		q.MaxRevision = uint64(u.source.(strongSource).view.Status().Revision)
-		q.Fences, err = u.fences(ctx)
-	case !q.Rollback && (q.UntilMs == 0 || q.UntilMs > u.Now.UnixMilli()):
-		q.UntilMs = u.Now.UnixMilli()
-	case !q.Rollback && u.call.Past.Node == "": // the times that "meshkv history" prints name a node, and are those of arrivals
-		q.ArrivedMs = u.Now.UnixMilli()
-	}
-	return err
 }
 
 // plan sets u.keys, and ends the page.
@@ -191,19 +168,34 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 			u.keys, u.bytes = append(u.keys, k), u.bytes+k.size()
 		case selected && !countsAll, countsAll && k.Exists:
 			u.result.Equal++
-			if u.isShared() && !writes {
-				u.result.Unchanged = append(u.result.Unchanged, undo.Key{Key: k.Key, DirectSinceMs: k.directSinceMs})
+			if u.readsOtherKeepers() && !writes {
+				u.result.Unchanged = append(u.result.Unchanged, undo.Key{Key: k.Key, Evidence: k.evidence})
 				u.bytes += itemBytes + len(k.Key)
 			}
 		}
 		return true, nil
 	})
+	u.spareRestored()
 	if i := slices.IndexFunc(u.coverage.Gaps, func(g undolog.Gap) bool { return g.ToMs >= u.sinceMs }); u.request.Rollback && i >= 0 {
 		return errNoHistory(u.call.Keyspace, "at node "+u.Node+", "+u.coverage.Gap)
 	} else if u.request.Rollback {
 		u.Gap, u.Gaps = "", nil
 	}
 	return err
+}
+
+// spareRestored keeps a repeated undo from deleting a key that it has restored from another keeper's history.
+// Anti-entropy omits a key that was created and deleted, so this history then starts with the undo's write.
+func (u *undoer) spareRestored() {
+	if !u.readsOtherKeepers() || u.Repaired == 0 {
+		return
+	}
+	for i := range u.keys {
+		if k := &u.keys[i]; k.undoesUndo {
+			k.Skip(undo.Undone)
+			k.evidence = undo.Evidence{}
+		}
+	}
 }
 
 // planKey also reports whether the key has a selected change.
@@ -246,8 +238,9 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
 	u.result.AtStart += r.atStart
-	if !r.indirect {
-		k.directSinceMs = r.oldestMs
+	k.evidence, k.undoesUndo = r.evidence, r.beginsWithUndo && k.Action == undo.Delete && u.request.Client == "" && !t.Large()
+	if u.startsLate && k.evidence.DirectSinceMs != 0 && (t.Large() || slices.ContainsFunc(t.Cells(), u.isInPeriod)) {
+		k.evidence.DirectSinceMs = 0 // the history lacks the oldest change
 	}
 	if k.Action != "" {
 		u.result.Restores += r.restores
@@ -265,73 +258,6 @@ func (u *undoer) noteClient(name string) {
 	}
 }
 
-// choose says whether the request selects s.
-func (u *undoer) choose(s *undolog.Step) revert.Choice {
-	switch {
-	case s.Unrecorded && u.request.Rollback && u.query.Predecessor != nil: // the state before the removal is known anyway
-		return revert.Selected
-	case !u.cancelsOut(s):
-		return u.match(s)
-	case u.request.Rollback: // it also lists the keys that the restore has omitted
-		return revert.Selected
-	}
-	return revert.Neutral
-}
-
-// match is like choose, but takes s for an ordinary write.
-func (u *undoer) match(s *undolog.Step) revert.Choice {
-	q, action := u.request, undo.Put
-	if len(s.Added) == 0 {
-		action = undo.Delete
-	}
-	name, _ := s.Author.SplitClient()
-	node, authored := u.nodeOf(s.Author, s.Writer), s.Author.Node != ""
-	switch {
-	case q.Only != "" && q.Only != action:
-		return revert.Unselected
-	case s.Unrecorded:
-		return revert.Unknown
-	case q.UntilMs != 0 && s.AtMs > q.UntilMs && !u.isOverdue(s), q.MaxRevision != 0 && s.Revision > q.MaxRevision:
-		return revert.Unselected
-	case q.Node != "" && node != "" && q.Node != node, q.Client != "" && authored && q.Client != name:
-		return revert.Unselected
-	case q.Node != "" && node == "", q.Client != "" && !authored, u.mayRestore(s):
-		return revert.Unknown
-	case !q.Late && u.isOverdue(s):
-		return revert.Overdue
-	case !q.Late && !q.Rollback && s.MadeBefore(u.sinceMs):
-		return revert.Late
-	case u.consul.spares(s):
-		return revert.Unselected
-	}
-	return revert.Selected
-}
-
-// isOverdue reports whether s may have been made within the period, but has arrived after it.
-func (u *undoer) isOverdue(s *undolog.Step) bool {
-	q := u.request
-	return s.AtMs > q.UntilMs && s.AtMs <= q.ArrivedMs && s.MadeBefore(q.UntilMs+1) && (s.Undated() || !s.MadeBefore(u.sinceMs))
-}
-
-// cancelsOut reports whether the undo reaches back beyond a removal, and s is that removal or a write of the restore.
-func (u *undoer) cancelsOut(s *undolog.Step) bool {
-	if u.query.Predecessor == nil || s.InPredecessor() {
-		return s.InPredecessor() && s.IsRemoval()
-	}
-	_, marked := s.Author.SplitClient()
-	return marked && s.MadeMs() <= u.restoredMs
-}
-
-// mayRestore reports whether s may be part of the restore of a removed keyspace.
-func (u *undoer) mayRestore(s *undolog.Step) bool {
-	if u.query.Predecessor != nil { // reverting such a write returns to the value before the removal
-		return false
-	}
-	madeBefore := func(atMs int64) bool { return s.AtMs < atMs || s.MadeBefore(atMs) }
-	unmarked := u.spansRemoval && (u.restoredMs == 0 || madeBefore(u.restoredMs+restoreSlackMs))
-	return len(s.Removed) == 0 && (unmarked || u.restoresKeyspace(s.Author, madeBefore))
-}
-
 // size estimates how many bytes k takes in a page.
 func (k *plannedKey) size() int {
 	n := 3*itemBytes + 2*len(k.Key)
@@ -344,7 +270,7 @@ func (k *plannedKey) size() int {
 // list adds u.keys to the result.
 func (u *undoer) list(executed bool) {
 	for _, k := range u.keys {
-		listed := undo.Key{Key: k.Key, Action: k.Action, DirectSinceMs: k.directSinceMs, Current: describeValue(k.Have), Then: describeValue(k.Want)}
+		listed := undo.Key{Key: k.Key, Action: k.Action, Evidence: k.evidence, Current: describeValue(k.Have), Then: describeValue(k.Want)}
 		if k.Action != "" {
 			if !executed && k.Have.Kind == crdt.KindRegister && k.Want.Kind == crdt.KindRegister {
 				if have, want := k.Have.Parts[0].Value, k.Want.Parts[0].Value; display.Truncated(have) || display.Truncated(want) {
@@ -358,7 +284,7 @@ func (u *undoer) list(executed bool) {
 		}
 		// The pass for the deletes leaves the skipped keys to the second pass, which sees them again.
 		if k.Skipped != "" && !(executed && u.request.Write.Deletes) {
-			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, DirectSinceMs: k.directSinceMs, Current: listed.Current})
+			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Evidence: k.evidence, Current: listed.Current})
 		}
 	}
 	u.result.Unreachable = append(u.result.Unreachable, u.unreachable()...) // awaitReplicas may have found more
