@@ -44,18 +44,9 @@ func (k *Keyspace) LinkDown(now time.Time, peer gossip.PeerID) {
 func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err error) {
 	changed := false
 	k.drive(now, func() {
-		var before int64
-		counts := failpoint.Enabled || k.undoLog != nil
-		if counts {
-			before = k.rep.QuickStats().SessionsConcluded
-		}
+		before := k.concludedRounds()
 		err = k.rep.Step(now, peer, frame)
-		if counts && k.rep.QuickStats().SessionsConcluded > before {
-			k.repaired = !k.rep.Changes().Empty()
-			if failpoint.Enabled { // the call would survive in the copy of this closure that inlining Step makes
-				failpoint.Hit("keyspace.round.after-conclusion")
-			}
-		}
+		k.noteConclusion(before)
 		k.env.Clock.Observe(now, k.rep.MaxHLC())
 		changed = !k.rep.Changes().Empty()
 	})
@@ -63,6 +54,25 @@ func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err er
 		k.env.Clock.extendAlongside(now, k.env.Writer)
 	}
 	return err
+}
+
+// concludedRounds returns the argument for noteConclusion. It is 0 if nothing needs the count.
+func (k *Keyspace) concludedRounds() int64 {
+	if !failpoint.Enabled && k.undoLog == nil {
+		return 0
+	}
+	return k.rep.QuickStats().SessionsConcluded
+}
+
+// noteConclusion sets k.repaired if an anti-entropy round has concluded since concludedRounds returned before.
+// Both a frame and a tick can conclude one.
+func (k *Keyspace) noteConclusion(before int64) {
+	if k.concludedRounds() > before {
+		k.repaired = !k.rep.Changes().Empty()
+		if failpoint.Enabled { // the call would survive in an inlined copy of this function
+			failpoint.Hit("keyspace.round.after-conclusion")
+		}
+	}
 }
 
 // NextFrame appends the next frame for peer to buf, if there is one.
@@ -109,7 +119,9 @@ func (k *Keyspace) Tick(now time.Time) {
 		k.compact(now)
 		k.unchoke(now)
 		k.rep.AwaitAcks(now, k.acks.lowest())
+		before := k.concludedRounds()
 		k.rep.Tick(now)
+		k.noteConclusion(before)
 		k.expire(now, alone)
 		k.ephemerals.tick(now.UnixMilli())
 		if !now.Before(k.sweepAt) {
