@@ -240,7 +240,7 @@ func (c *comparison) matchExternal(e *Entry) (reason string) {
 
 func (c *comparison) whyNotInConsul(in *client.ServiceInstance) string {
 	switch followers := c.followers[c.consulName[in.Node.Name]]; {
-	case len(followers) > 1:
+	case consulbridge.IsBridged(in) && len(followers) > 1:
 		return "the nodes " + list(followers) + " follow the same Consul agent: give each --consul-bridge the agent on its own host"
 	case consulbridge.IsBridged(in):
 		return "only in meshkv: its Consul agent is down, or may not register it in the catalog"

@@ -8,6 +8,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/consulbridge"
 	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
+	"github.com/meshkv/meshkv/internal/services"
 )
 
 func TestServices(t *testing.T) {
@@ -65,6 +66,7 @@ func TestTwoBridgesAtOneConsulAgent(t *testing.T) {
 	for _, name := range []string{"a", "b"} {
 		n := client.ServiceNode{Name: name, Checks: []client.CheckResult{{ID: consulbridge.NodeCheck, Notes: "a"}}}
 		in := client.ServiceInstance{Service: client.Service{Name: "web", ID: "web", Address: "10.0.0.1"}, Node: n, Status: client.CheckPassing}
+		in.Checks = []client.CheckResult{{ID: services.BridgeCheck + "web"}}
 		meshkv.Nodes, meshkv.Instances = append(meshkv.Nodes, n), append(meshkv.Instances, in)
 	}
 	got := Services(Catalog{Entries: []Entry{e}}, meshkv).Differences
