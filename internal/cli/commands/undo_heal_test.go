@@ -276,16 +276,16 @@ func TestUndoDistrustsNewHistory(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
 		s, edge := shell{bed, all[0]}, shell{bed, all[3]}
-		s.do("put ks/k good")
+		s.do("put ks/k good", "put ks/deleted good")
 		nodetest.Settle(time.Minute)
 		bed.cutOff("a4", "a1", "a2", "a3")
 		since := pause()
-		edge.do("put ks/k bad1")
+		edge.do("put ks/k bad1", "del ks/deleted")
 		nodetest.Settle(2 * time.Minute)
-		edge.do("put ks/k bad2")
+		edge.do("put ks/k bad2", "put ks/deleted bad")
 		bed.heal(all)
 		s.expect("undo ks --since "+since, codeOK, "also reading the history of .*a4")
-		s.values("k=good")
+		s.values("deleted=good k=good")
 	})
 }
 

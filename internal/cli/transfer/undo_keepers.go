@@ -22,7 +22,7 @@ const (
 	maxCallKeyBytes = 256 << 10
 )
 
-// maxLag is how much later than another keeper a keeper may receive the same change directly.
+// Arrival times at two keepers count as equal if they differ by at most maxLag.
 const maxLag = time.Second
 
 // A claim is one keeper's plan for a key. A key that is restored in part has two rows.
@@ -32,7 +32,7 @@ type claim struct {
 }
 
 // beats reports whether c rests on a better history than other, which may be the zero claim. The oldest change
-// decides which value returns, so it must be direct, and the other keeper must have no older one.
+// decides which value returns, so it must be direct, and the other keeper must have no older direct one.
 func (c claim) beats(other claim) bool {
 	ours := c.rows[0].Evidence
 	if ours.DirectSinceMs == 0 || other.keeper == nil {
@@ -46,9 +46,13 @@ func (c claim) beats(other claim) bool {
 // planTogether replaces the keys in p, the plan of u, with the best of all keepers' plans. It returns the
 // undoers that must execute the result.
 func (u *undoer) planTogether(ctx context.Context, p *Plan) ([]*undoer, error) {
+	first, err := u.measureClock(ctx, p.Node)
+	if err != nil {
+		return nil, err
+	}
 	keepers := []*undoer{u}
 	for _, node := range u.others {
-		other, err := u.at(ctx, node)
+		other, err := u.at(ctx, node, first)
 		var theirs Plan
 		if err == nil {
 			theirs, err = other.plan(ctx)
@@ -95,15 +99,14 @@ func chooseClaims(keepers []*undoer) map[string]claim {
 	return claims
 }
 
-// at returns an undoer for the same selection, by the clock of another keeper.
-func (u *undoer) at(ctx context.Context, node string) (*undoer, error) {
-	ours, ourError, err := u.measureClock(ctx, u.since.Node)
+// at returns an undoer for the same selection, by the clock of another keeper. ours is the clock of u's keeper.
+func (u *undoer) at(ctx context.Context, node string, ours clock) (*undoer, error) {
+	theirs, err := u.measureClock(ctx, node)
 	if err != nil {
 		return nil, err
 	}
-	theirs, theirError, err := u.measureClock(ctx, node)
-	skew := (theirs - ours).Round(time.Millisecond)
-	if skew.Abs() <= ourError+theirError {
+	skew := (theirs.skew - ours.skew).Round(time.Millisecond)
+	if skew.Abs() <= ours.maxError+theirs.maxError {
 		skew = 0
 	}
 	other := &undoer{Target: u.Target, since: client.Moment{At: u.since.At.Add(skew), Node: node}, request: u.request, secondary: true}
@@ -112,16 +115,19 @@ func (u *undoer) at(ctx context.Context, node string) (*undoer, error) {
 			*ms += skew.Milliseconds()
 		}
 	}
-	return other, err
+	return other, nil
 }
 
-// measureClock returns how far a keeper's clock is ahead of the local one. It asks for a plan for no counters, which reads no history.
-func (u *undoer) measureClock(ctx context.Context, node string) (skew, maxError time.Duration, err error) {
+// A clock says how far a keeper's clock is ahead of the local one.
+type clock struct{ skew, maxError time.Duration }
+
+// measureClock asks a keeper for a plan for no counters, which reads no history.
+func (u *undoer) measureClock(ctx context.Context, node string) (clock, error) {
 	probe := undoer{Target: u.Target, since: client.Moment{Node: node}, request: undo.Request{Counters: new(undo.Counters)}}
 	sent := time.Now()
 	page, err := probe.call(ctx, client.OpPlanUndo, "")
-	maxError = time.Since(sent) / 2
-	return page.Now.Sub(sent) - maxError, maxError, err
+	maxError := time.Since(sent) / 2
+	return clock{page.Now.Sub(sent) - maxError, maxError}, err
 }
 
 // firstKeys returns as many of keys as fit in one call.

@@ -95,7 +95,7 @@ const (
 	Late      Reason = "written before --since, as far as is known, and arrived later; --late reverts it too"
 	Overdue   Reason = "written before --until, as far as is known, and arrived later; --late reverts it too"
 	Unknown   Reason = "the history does not say who changed it, or when"
-	Undone    Reason = "an earlier undo has restored it, perhaps from another node's history; to revert that, run the command that it has printed"
+	Undone    Reason = "an earlier undo has restored it, perhaps from another node's history; to revert that, run the command that the earlier undo printed"
 	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"
 	Expired   Reason = "the earlier value has expired"
@@ -153,7 +153,7 @@ type Result struct {
 }
 
 // Evidence says how well a node's history knows the changes of a key that may be selected. A change is
-// direct if it has arrived as it was made, and certainly belongs to the period.
+// direct if it has arrived as an op, not by anti-entropy, and certainly belongs to the period.
 type Evidence struct {
 	// DirectSinceMs is the Unix time of the oldest change. It is 0 unless that change is direct, and the
 	// history can decide on all others.

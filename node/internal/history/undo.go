@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -47,7 +48,7 @@ type undoer struct {
 	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. Any change
 	// that creates a value before the last restore has ended may then be a restore that the history has not marked.
 	spansRemoval bool
-	startsLate   bool // the history starts within the period
+	incomplete   bool // the history starts within the period, or has a gap in it
 }
 
 // A plannedKey is a key that is written or listed.
@@ -75,9 +76,10 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.request.Rollback {
 		u.sinceMs++
 	}
-	if reach, ok := r.log.Reach(); ok && u.sinceMs < reach.Start.ToMs {
+	reach, ok := r.log.Reach()
+	u.incomplete = u.sinceMs < reach.Start.ToMs && !reach.Whole || slices.ContainsFunc(reach.Gaps, func(g undolog.Gap) bool { return g.ToMs > u.sinceMs })
+	if ok && u.sinceMs < reach.Start.ToMs {
 		agedOut := reach.Trimmed && !reach.Evicted // a large restore may have evicted its own start
-		u.startsLate = true
 		u.spansRemoval = !agedOut && k.reusesName(idOf(r.log))
 	}
 	r.query.AtMs, r.query.Exact = r.start.AtMs-1, u.request.OneKey
@@ -194,6 +196,7 @@ func (u *undoer) spareRestored() {
 		if k := &u.keys[i]; k.undoesUndo {
 			k.Skip(undo.Undone)
 			k.evidence = undo.Evidence{}
+			delete(u.consul.fields, consulmount.Field(k.Key))
 		}
 	}
 }
@@ -239,8 +242,8 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	}
 	u.result.AtStart += r.atStart
 	k.evidence, k.undoesUndo = r.evidence, r.beginsWithUndo && k.Action == undo.Delete && u.request.Client == "" && !t.Large()
-	if u.startsLate && k.evidence.DirectSinceMs != 0 && (t.Large() || slices.ContainsFunc(t.Cells(), u.isInPeriod)) {
-		k.evidence.DirectSinceMs = 0 // the history lacks the oldest change
+	if u.incomplete && u.mayLackChange(t, k.Want) {
+		k.evidence.DirectSinceMs = 0
 	}
 	if k.Action != "" {
 		u.result.Restores += r.restores

@@ -3,6 +3,7 @@ package history
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -105,4 +106,9 @@ func (u *undoer) mayRestore(s *undolog.Step) bool {
 	return len(s.Removed) == 0 && (unmarked || u.restoresKeyspace(s.Author, madeBefore))
 }
 
-func (u *undoer) isInPeriod(c *crdt.Cell) bool { return c.HLC.WallMs() >= u.sinceMs }
+// mayLackChange reports whether an unrecorded change may have produced want, the value before the selected
+// changes of t. A delete leaves no trace, so only a whole value can show that there was none. t must be rewound.
+func (u *undoer) mayLackChange(t *undolog.Timeline, want revert.Value) bool {
+	inPeriod := func(c *crdt.Cell) bool { return c.HLC.WallMs() >= u.sinceMs }
+	return want.Kind == 0 || want.Kind == crdt.KindSet || want.Kind == crdt.KindMap || t.Large() || slices.ContainsFunc(t.Cells(), inPeriod)
+}
