@@ -86,6 +86,7 @@ func isSyncing(r *replicas.Replica) bool {
 func (n *Node) checkReplicas(ctx context.Context, wall time.Time, all []*replicas.Replica) {
 	n.replicas.RebuildDamaged(wall)
 	n.replicas.RepairRegistry(ctx)
+	n.replicas.SweepOrphans(ctx, time.Now())
 	n.history.ReviewAll()
 	for _, p := range n.links.All() {
 		for _, r := range all {

@@ -16,15 +16,15 @@ import (
 // orphanSweepInterval is also the time that the record of a removal has to arrive.
 const orphanSweepInterval = time.Minute
 
-// orphans is the state of [Set.sweepOrphans], which only RepairRegistry calls.
+// orphans is the state of [Set.SweepOrphans], which only the node's tick calls.
 type orphans struct {
 	nextSweep time.Time
 	unneeded  []holdings.ID // found by the last sweep
 }
 
-// sweepOrphans deletes the settings of the removed keyspaces that two sweeps in a row have found to be
+// SweepOrphans deletes the settings of the removed keyspaces that two sweeps in a row have found to be
 // unrestorable. A restore applies the others; see [system.Registry.LateSettings].
-func (s *Set) sweepOrphans(ctx context.Context, now time.Time) {
+func (s *Set) SweepOrphans(ctx context.Context, now time.Time) {
 	o := &s.orphans
 	if now.Before(o.nextSweep) {
 		return

@@ -107,7 +107,6 @@ func (s *Set) publishEntry(name string) error {
 // WatchRegistry has missed or postponed.
 func (s *Set) RepairRegistry(ctx context.Context) {
 	s.settleClaims(ctx, s.cfg.Directory.View())
-	s.sweepOrphans(ctx, time.Now())
 	for _, r := range s.All() {
 		s.claimOwnWrites(ctx, r)
 		name := r.ID.Name
