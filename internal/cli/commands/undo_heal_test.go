@@ -186,14 +186,14 @@ func TestUndoReadsHistoryOfEachSide(t *testing.T) {
 						sides["y"].do(strings.NewReplacer("OWN", "ks/y", "OTHER", "ks/x").Replace(command))
 					}
 				}
-				onBoth("put OWN-put v0", "put OWN-del v0", "put OWN-rival v0", "counter add OWN-sum 100")
+				onBoth("put OWN-put v0", "put OWN-del v0", "put OWN-conflict v0", "counter add OWN-sum 100")
 				nodetest.AwaitConverged(t, "ks", all...)
 				all[2].SkewClock(300 * time.Millisecond)
 				bed.split()
-				onBoth("put OWN-put good", "put OWN-new good", "put OTHER-rival good", "counter add OWN-sum 7")
+				onBoth("put OWN-put good", "put OWN-new good", "put OTHER-conflict good", "counter add OWN-sum 7")
 				nodetest.Settle(5 * time.Second)
 				since := pause()
-				onBoth("put OWN-put bad", "del OWN-del", "del OWN-new", "put OWN-rival bad", "counter add OWN-sum 5000")
+				onBoth("put OWN-put bad", "del OWN-del", "del OWN-new", "put OWN-conflict bad", "counter add OWN-sum 5000")
 				bed.heal(all)
 				for range 2 {
 					for _, selection := range selections {
@@ -201,7 +201,7 @@ func TestUndoReadsHistoryOfEachSide(t *testing.T) {
 					}
 					nodetest.AwaitConverged(t, "ks", all...)
 					for side := range sides {
-						for key, want := range map[string]string{"put": "good", "del": "v0", "new": "good", "rival": "good"} {
+						for key, want := range map[string]string{"put": "good", "del": "v0", "new": "good", "conflict": "good"} {
 							s.expect("get ks/"+side+"-"+key, codeOK, "^"+want+"\n?$")
 						}
 						s.expect("counter get ks/"+side+"-sum", codeOK, "^107\n$")
