@@ -89,9 +89,10 @@ async function mockLargeCluster(page) {
  * Opens each view and checks it at both widths.
  * @param {string} scenario @param {Record<string, (page: Page) => Promise<unknown>>} views waits for the expected content, by URL fragment
  * @param {(page: Page) => Promise<unknown>} [mock]
+ * @param {(message: import('playwright-core').ConsoleMessage) => boolean} [isExpected]
  */
-async function checkViews(scenario, views, mock) {
-  const page = await openPage(browser)
+async function checkViews(scenario, views, mock, isExpected) {
+  const page = await openPage(browser, {}, isExpected)
   await mock?.(page)
   for (const [fragment, expectContent] of Object.entries(views)) {
     await page.setViewportSize(viewports.desktop)
@@ -280,6 +281,8 @@ try {
       return status.members.failed === 2 && status.failure_tolerance < 0
     }, 'the node to detect the partition')
   }
+  /** A request that is in flight when its member fails gets status 503. @param {import('playwright-core').ConsoleMessage} m */
+  const isRelayFailure = (m) => m.text().includes('503') && m.location().url.includes('?member=')
   await checkViews('partitioned', {
     '': async (page) => {
       await page.getByText('host-2 and host-3 are unreachable from host-1').waitFor()
@@ -307,7 +310,7 @@ try {
     },
     'locks': (page) => page.getByText('reaches no quorum of the keyspace').waitFor(),
     'help': (page) => page.getByText('Fencing token').waitFor(),
-  }, partition)
+  }, partition, isRelayFailure)
 } finally {
   await browser.close()
   nodes.forEach((n) => n.stop())
