@@ -53,10 +53,17 @@ cat >/etc/consul.d/consul.json <<END
 {"data_dir": "/var/lib/consul", %s}
 END
 echo '{"service": {"name": "web", "port": 8080, "token": "` + managementToken + `", "check": {"tcp": "127.0.0.1:8080", "interval": "1s"}}}' >/etc/consul.d/web.json
+# Consul 1.7 can panic in monitorACLMode, which races with its start. A panic exits with code 2.
+cat >/etc/consul.sh <<'END'
+trap : TERM
+/usr/bin/consul agent -config-dir /etc/consul.d
+[ $? != 2 ] || exec /usr/bin/consul agent -config-dir /etc/consul.d
+END
 cat >/etc/systemd/system/consul.service <<END
 [Service]
 Type=notify
-ExecStart=/usr/bin/consul agent -config-dir /etc/consul.d
+NotifyAccess=all
+ExecStart=/bin/sh /etc/consul.sh
 [Install]
 WantedBy=multi-user.target
 END
