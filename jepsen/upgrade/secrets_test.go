@@ -6,7 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
+	"regexp"
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/testutil/agents"
@@ -21,13 +21,13 @@ func TestSuppliedSecretWaitsForUpgrade(t *testing.T) {
 	secret, ca := filepath.Join(t.TempDir(), "secret"), filepath.Join(t.TempDir(), "ca.pem")
 	must(t, os.WriteFile(secret, []byte("9b2f6c1e-47d3-0a85-30e9-5c7d81f3a624\n"), 0o600))
 	run := func(args ...string) (string, error) { return agents.Output(exec.CommandContext(c.ctx, now, args...)) }
-	server := c.Nodes[0]
+	server, namesVersion := c.Nodes[0], regexp.MustCompile(`version 0\.[56]`)
 	supply := func() error {
 		_, err := run("token", "web", "--read", "ks", "--secret-file", secret, "--addr", "unix://"+filepath.Join(server.Data(), "meshkv.sock"))
 		return err
 	}
 	for _, n := range c.Nodes {
-		if err := supply(); err == nil || !strings.Contains(err.Error(), "0.6") {
+		if err := supply(); err == nil || !namesVersion.MatchString(err.Error()) {
 			t.Fatalf("before the upgrade of %s: got %v, want an error that names the version", n.Name, err)
 		}
 		c.restart(n, now)
