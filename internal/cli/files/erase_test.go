@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -239,6 +240,15 @@ func TestHostKeepsFileOfMissedExclusion(t *testing.T) {
 		}
 		h.start()
 		f.await(tree{"a": "2", ".env": "secret"}, h)
+
+		// The next push lists them again, because the excluding push will be pruned.
+		content, err := ReadDir(writeTree(t, tree{"a": "3"}))
+		must(t, err)
+		draft, err := store.Prepare(t.Context(), content, DraftOptions{})
+		must(t, err)
+		if !slices.Equal(draft.record.Kept, []string{".env"}) {
+			t.Errorf("the push lists the excluded files %q", draft.record.Kept)
+		}
 	})
 }
 

@@ -16,10 +16,13 @@ func (s *Store) carryExclusions(ctx context.Context, d *Draft) error {
 	if err != nil {
 		return err
 	}
-	base, _ := d.snap.Pushes.Current()
+	earlier, err := keptBy(ctx, s, d.snap.Pushes)
+	if err != nil {
+		return err
+	}
 	running, _ := d.snap.Pushes.Find(d.record.Replaces) // differs if no host has accepted the base
 	var dropped []string
-	d.record.Kept, dropped = plan.KeptPaths(slices.Concat(excluded, d.content.kept, base.Kept, running.Kept), d.content.index)
+	d.record.Kept, dropped = plan.KeptPaths(slices.Concat(excluded, d.content.kept, earlier, running.Kept), d.content.index)
 	if len(dropped) > 0 {
 		d.Notes = append(d.Notes, "warning: later pushes cannot remember this many excluded files, so keep passing --exclude for these until every host is up to date: "+plan.ListNames(dropped))
 	}
@@ -88,29 +91,43 @@ func (d *Draft) noteReclaimed() {
 }
 
 // keptUpTo returns p.Kept, and the files that the pushes between the live one and p have handed over to the
-// hosts. p lacks those if its pusher runs version 0.5, or has not seen these pushes. index is that of p.
-func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) (kept []string, _ error) {
+// hosts. index is that of p.
+func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) ([]string, error) {
 	live := s.dir.State().Live
-	dropContained := func(index plan.Index) {
-		fitting, rest := plan.KeptPaths(kept, index)
-		kept = append(fitting, rest...) // unlike a record, this list has no limit
-	}
-	for _, missed := range slices.Backward(s.history) {
-		if live.ID == "" || missed.State != plan.Complete || missed.Compare(live) <= 0 || missed.Compare(p) >= 0 {
+	missed := slices.DeleteFunc(slices.Clone(s.history), func(other plan.Push) bool {
+		return live.ID == "" || other.Compare(live) <= 0 || other.Compare(p) >= 0
+	})
+	kept, err := keptBy(ctx, s.conn.Store, missed)
+	return append(notIn(kept, index), p.Kept...), err
+}
+
+// keptBy returns the files that some of the pushes, newest first, have handed over to the hosts, and that no later
+// one contains or erases. The newest record lacks those if its pusher runs version 0.5, or has not seen the others.
+func keptBy(ctx context.Context, s *Store, pushes []plan.Push) (kept []string, _ error) {
+	for _, p := range slices.Backward(pushes) {
+		if p.State != plan.Complete {
 			continue
 		}
+		kept = slices.DeleteFunc(kept, func(name string) bool {
+			return slices.Contains(p.Kept, name) || p.Erased != "" && plan.Within(name, p.Erased)
+		})
 		if len(kept) > 0 {
 			chunks := make(plan.Chunks)
-			if err := s.conn.fetch(ctx, chunks, missed.Index); err != nil && !errors.Is(err, errMissingChunk) {
+			if err := s.fetch(ctx, chunks, p.Index); err != nil && !errors.Is(err, errMissingChunk) {
 				return nil, err
 			}
 			// Without the index, keeping a file is the safe choice.
-			if contents, err := plan.DecodeIndex(chunks.Join(missed.Index)); err == nil {
-				dropContained(contents)
+			if index, err := plan.DecodeIndex(chunks.Join(p.Index)); err == nil {
+				kept = notIn(kept, index)
 			}
 		}
-		kept = append(kept, missed.Kept...)
+		kept = slices.Concat(p.Kept, kept)
 	}
-	dropContained(index)
-	return append(kept, p.Kept...), nil
+	return kept, nil
+}
+
+// notIn returns the distinct paths that index lacks.
+func notIn(paths []string, index plan.Index) []string {
+	fitting, rest := plan.KeptPaths(paths, index)
+	return append(fitting, rest...) // unlike a record, this list has no limit
 }
