@@ -19,7 +19,7 @@ const surveyDenied = "the hosts were not asked for the names and addresses that 
 type CreateOptions struct {
 	// Strict defines a new network only if every host answers, and reports no obstacle.
 	Strict bool
-	// Uses are those of the caller's machine, whose daemon may not answer.
+	// Uses are those of the caller's machine. They count unless its daemon answers.
 	Uses []Use
 }
 
@@ -94,7 +94,9 @@ func define(ctx context.Context, c client.Cluster, d Definition, o CreateOptions
 	if hosts, inUse, exists, err = compareDefinition(ctx, c, d); exists || err != nil { // another caller may have been faster
 		return nil, err
 	}
-	f.known = append(f.known, slices.DeleteFunc(slices.Clone(o.Uses), func(u Use) bool { return u.Closed })...) // only the daemon can judge closed ones
+	if !f.hasOwn { // only the daemon knows the allowed routes, and can judge closed connections
+		f.known = append(f.known, slices.DeleteFunc(slices.Clone(o.Uses), func(u Use) bool { return u.Closed })...)
+	}
 	if inUse.IsValid() {
 		d.Range = inUse
 	} else if len(q.Ranges) > 0 {

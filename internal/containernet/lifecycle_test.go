@@ -420,7 +420,7 @@ func TestAllowedRouteHidesNoConnection(t *testing.T) {
 		joinAll(t, a, b)
 		a.expectRefusal(shop, CreateOptions{}, database.What)
 		b.kernel.with(func() { b.kernel.uses = []Use{lan} })
-		if n, err := a.createAndWait(shop, CreateOptions{Strict: true}); n.ReadyHosts() != 2 {
+		if n, err := b.createAndWait(shop, CreateOptions{Strict: true, Uses: []Use{lan}}); n.ReadyHosts() != 2 {
 			t.Errorf("got %+v (%v), want the network on both hosts", n, err)
 		}
 	})

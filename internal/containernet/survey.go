@@ -52,6 +52,7 @@ type findings struct {
 	known   []Use    // the uses that need no answer, such as the addresses of the members
 	silent  []string // the hosts that have not answered
 	denied  bool     // the caller may not ask
+	hasOwn  bool     // the host of the node that the caller uses has answered
 }
 
 // survey asks the live hosts of version 0.6 or later. It uses at most half of the time that ctx has left.
@@ -71,6 +72,9 @@ func survey(ctx context.Context, c client.Cluster, hosts []Host, q question) (f 
 		}
 	}
 	f.known, f.silent = memberUses(members, hosts), silentHosts(hosts, f.answers)
+	f.hasOwn = slices.ContainsFunc(members, func(m client.Member) bool {
+		return m.Self && slices.ContainsFunc(f.answers, func(a answer) bool { return a.Host == m.Name })
+	})
 	return f, nil
 }
 
