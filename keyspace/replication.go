@@ -44,9 +44,9 @@ func (k *Keyspace) LinkDown(now time.Time, peer gossip.PeerID) {
 func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err error) {
 	changed := false
 	k.drive(now, func() {
-		before := k.concludedRounds()
+		rounds := watchRounds(k.rep, k.undoLog != nil)
 		err = k.rep.Step(now, peer, frame)
-		k.noteConclusion(before)
+		k.repaired = rounds.repaired()
 		k.env.Clock.Observe(now, k.rep.MaxHLC())
 		changed = !k.rep.Changes().Empty()
 	})
@@ -56,23 +56,28 @@ func (k *Keyspace) Step(now time.Time, peer gossip.PeerID, frame []byte) (err er
 	return err
 }
 
-// concludedRounds returns the argument for noteConclusion. It is 0 if nothing needs the count.
-func (k *Keyspace) concludedRounds() int64 {
-	if !failpoint.Enabled && k.undoLog == nil {
-		return 0
-	}
-	return k.rep.QuickStats().SessionsConcluded
+// A roundWatch notices that a call to a replicator concludes an anti-entropy round. Both a frame and a tick can.
+type roundWatch struct {
+	rep    *gossip.Replicator // nil if nothing needs to know
+	before int64
 }
 
-// noteConclusion sets k.repaired if an anti-entropy round has concluded since concludedRounds returned before.
-// Both a frame and a tick can conclude one.
-func (k *Keyspace) noteConclusion(before int64) {
-	if k.concludedRounds() > before {
-		k.repaired = !k.rep.Changes().Empty()
-		if failpoint.Enabled { // the call would survive in an inlined copy of this function
-			failpoint.Hit("keyspace.round.after-conclusion")
-		}
+func watchRounds(rep *gossip.Replicator, keepsHistory bool) roundWatch {
+	if !failpoint.Enabled && !keepsHistory {
+		return roundWatch{}
 	}
+	return roundWatch{rep, rep.QuickStats().SessionsConcluded}
+}
+
+// repaired reports whether a round has concluded since watchRounds, and the replica has changed.
+func (w roundWatch) repaired() bool {
+	if w.rep == nil || w.rep.QuickStats().SessionsConcluded == w.before {
+		return false
+	}
+	if failpoint.Enabled { // the call would survive in an inlined copy of this function
+		failpoint.Hit("keyspace.round.after-conclusion")
+	}
+	return !w.rep.Changes().Empty()
 }
 
 // NextFrame appends the next frame for peer to buf, if there is one.
@@ -119,9 +124,9 @@ func (k *Keyspace) Tick(now time.Time) {
 		k.compact(now)
 		k.unchoke(now)
 		k.rep.AwaitAcks(now, k.acks.lowest())
-		before := k.concludedRounds()
+		rounds := watchRounds(k.rep, k.undoLog != nil)
 		k.rep.Tick(now)
-		k.noteConclusion(before)
+		k.repaired = rounds.repaired()
 		k.expire(now, alone)
 		k.ephemerals.tick(now.UnixMilli())
 		if !now.Before(k.sweepAt) {
