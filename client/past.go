@@ -45,6 +45,9 @@ type PastOptions struct {
 	Cursor string `json:"cursor,omitempty"`
 	// Limit is the maximum number of changes in a page of ChangesSince. Default and at most 10,000.
 	Limit int `json:"limit,omitempty"`
+	// OtherKeepers makes ChangesSince also read the histories of these nodes; see [Past.OtherKeepers].
+	// It must be the same for all pages.
+	OtherKeepers []string `json:"other_keepers,omitempty"`
 	// Undo is the argument of OpPlanUndo and OpUndo. It exists for the meshkv command; its type is
 	// not covered by the compatibility promise.
 	Undo *undo.Request `json:"undo,omitempty"`
@@ -68,6 +71,10 @@ type Past struct {
 	// Gaps lists the periods after At whose changes may be missing. Nodes of version 0.4 set
 	// only Gap.
 	Gaps []PastGap `json:"gaps,omitempty" msgpack:",omitempty"`
+	// OtherKeepers is set in the first page of ChangesSince if some changes have reached Node late, as after a
+	// partition. To list them with their authors, and at the times when they were made, repeat the call with
+	// these nodes in [PastOptions.OtherKeepers], and with At and Node as its Moment.
+	OtherKeepers []string `json:"-" msgpack:",omitempty"`
 
 	Entry *Entry `json:"entry,omitempty"`
 	// Contents holds changes that would recreate the keys, in key order, as in [Contents]. The

@@ -53,6 +53,7 @@ type mistake struct {
 	before, after snapshot
 	since, until  string
 	exact         bool // all nodes had all earlier writes, and received the mistake at once
+	split         bool // it was made in a partition; exact then applies to a keeper on each side
 }
 
 // mark returns a time that no write is close to.
@@ -165,6 +166,41 @@ func (r *faultRun) makeMistake(s operator.Step) (skipped string) {
 	return ""
 }
 
+// makeMistakeInPartition has each client write its key twice while the cluster is split. The second write is the
+// mistake, so only a history on the client's side has the value to return to.
+func (r *faultRun) makeMistakeInPartition(s operator.Step, subject *feature) {
+	r.verifyFeatures()
+	split := operator.Step{Procedure: operator.Fault, Kind: "split", Target: s.Target}
+	f := r.inject(split, r.victims(split, func(*managedNode) bool { return true }), false)
+	r.extendFaults(longFault)
+	time.Sleep(longFault) // each side now has a keeper, and only anti-entropy can reconcile them
+	writeOwnKeys := func() {
+		for _, n := range r.clientNodes() {
+			w := r.newWrite(subject, n, n.name)
+			w.execute(context.Background())
+			r.recordWrite(w)
+			r.extendFaults(0)
+		}
+	}
+	writeOwnKeys()
+	m := &mistake{split: true, exact: !r.historyAtRisk && r.plan.Partial+r.plan.NAT == 0} // otherwise a side may have no history
+	m.before, m.since = r.snapshot(), mark()
+	for model, then := range m.before {
+		if final := then.Final(); m.exact && len(final) == 1 {
+			then.Confirm(final[0])
+			m.before[model] = then
+		}
+	}
+	writeOwnKeys()
+	m.until = mark()
+	f.heal()
+	r.extendFaults(0)
+	r.cover(subject.name, s)
+	r.awaitRecovery()
+	r.verifyFeatures()
+	m.after, r.mistake = r.snapshot(), m
+}
+
 // A policy says how a repair treats the differences from the earlier state.
 type policy struct {
 	overwrites, deletes bool
@@ -203,7 +239,9 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 		r.save(s)
 		r.mistake = nil
 	}
-	if r.mistake == nil {
+	if r.mistake == nil && s.Has(operator.Split) && subject.keyspace != stateSpace && subject.put != nil && !subject.single {
+		r.makeMistakeInPartition(s, subject)
+	} else if r.mistake == nil {
 		r.makeMistake(s)
 	}
 	if s.Has(operator.Busy) {
@@ -227,6 +265,9 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	switch s.Procedure {
 	case operator.Undo:
 		res, e = r.attempt(at, "undo", keyspace+"/"+prefix, "--since", r.mistake.since, "--until", r.mistake.until), r.mistake.undo
+		if r.mistake.split && r.mistake.exact && strings.Contains(res.stdout, "--late") {
+			r.failf(operator.Incomplete, "the undo has skipped writes that a keeper has received in time: %s", res.stdout)
+		}
 	case operator.Rollback:
 		res = r.attempt(at, "keyspace", "rollback", keyspace, "--to", saved.time, "--prefix", prefix)
 	case operator.RollbackFile:

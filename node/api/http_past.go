@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/burst"
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 // readPast returns a handler for an operation of client.PastReader. The query parameter with
@@ -118,7 +117,7 @@ func (slots pageSlots) read(ctx context.Context, node client.Caller, req *client
 	case <-ctx.Done():
 		return client.Past{}, ctx.Err()
 	}
-	page, err := reply.Document[client.Past](node.Call(ctx, req))
+	page, err := burst.Read(ctx, node, req)
 	for _, change := range page.Changes {
 		visit(change)
 	}

@@ -3,6 +3,7 @@ package undolog
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -89,10 +90,14 @@ func (l *Log) Changes(ctx context.Context, q Query, from *Cursor, limit int, liv
 	if err != nil {
 		return nil, c, err
 	}
-	// Most readers want only the first page, so that one is sorted by itself.
-	defer func() { l.store.scans.end(sc, from != nil && next != nil && err == nil) }()
+	// Most readers want only the first page, so that one is sorted by itself, unless borrowed changes may belong to it.
+	only := 0
+	if from == nil && q.Lenders == nil {
+		only = limit + 1
+	}
+	defer func() { l.store.scans.end(sc, only == 0 && next != nil && err == nil) }()
 	if !resumed {
-		if err := sc.sortChanges(ctx, from, limit+1, live); err != nil {
+		if err := sc.sortChanges(ctx, from, only, live); err != nil {
 			return nil, c, err
 		}
 	}
@@ -114,12 +119,12 @@ func (l *Log) Changes(ctx context.Context, q Query, from *Cursor, limit int, liv
 	return next, c, err
 }
 
-// sortChanges fills the sorter with the changes from the given one on or, if from is nil, with at
-// least the newest n. A record has only the IDs of the cells that it adds, so their values come
-// from a scan by key.
+// sortChanges fills the sorter with the changes from the given one on, or with all if from is nil. If n is
+// not 0, it may omit all but the newest n. A record has only the IDs of the cells that it adds, so their
+// values come from a scan by key.
 func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live) error {
 	var floor Position
-	if from == nil {
+	if n > 0 {
 		snap, err := sc.log.snapshot()
 		if err != nil {
 			return err
@@ -137,9 +142,11 @@ func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live)
 	defer keys.sorter.close()
 	_, err := keys.walk(ctx, "", floor, live, func(t *Timeline) (bool, error) {
 		after, largeAfter := t.sample()
+		var position Position
 		for step, ok := t.Back(); ok; step, ok = t.Back() {
 			before, largeBefore := t.sample()
-			cursor := Cursor{step.Position, t.Key}
+			position = sc.listPosition(&step, position)
+			cursor := Cursor{position, t.Key}
 			var flags uint64
 			if largeBefore {
 				flags |= changeLargeBefore
@@ -164,4 +171,16 @@ func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live)
 		return true, sc.sorter.err
 	})
 	return err
+}
+
+// listPosition returns the position of s in a list of changes, given that of the key's next change. The records of
+// several logs have no common positions, so they are ordered by time.
+func (sc *scan) listPosition(s *Step, next Position) Position {
+	if sc.query.Lenders == nil {
+		return s.Position
+	}
+	if next.Block != 0 && uint64(s.AtMs) >= next.Block {
+		return Position{next.Block, next.Index - 1}
+	}
+	return Position{uint64(s.AtMs), math.MaxInt32}
 }

@@ -20,6 +20,9 @@ type Query struct {
 	// Predecessor, if not nil, is the log of the removed keyspace that this one was restored from.
 	// [Log.Keys] continues there after the oldest record of its own log.
 	Predecessor *Log
+	// Lenders, if not nil, provide the writes that the log has missed. A timeline then has each write at the time
+	// when it was made, so its states need not be those of any replica.
+	Lenders Lenders
 }
 
 func (q Query) match(key string) bool {

@@ -21,6 +21,19 @@ type Piece struct {
 	Frames  []byte
 }
 
+// records decodes p, which a node whose clock is ahead by skewMs has exported for the given number.
+func (p *Piece) records(below uint64, skewMs int64) ([]record, error) {
+	frames, _ := decodeFrames(p.Frames)
+	if p.Number >= below || len(frames) != 1 || frames[0].damaged {
+		return nil, errMalformed
+	}
+	records := frames[0].records
+	for i := range records {
+		records[i].at -= skewMs
+	}
+	return records, nil
+}
+
 // Export returns the newest piece below the given number that a log starting at untilMs may lack.
 func (l *Log) Export(ctx context.Context, below uint64, untilMs int64) (p Piece, err error) {
 	snap, err := l.snapshot()
@@ -60,13 +73,9 @@ func (l *Log) Inherit(ctx context.Context, skewMs int64, export func(below uint6
 		if err != nil || p.Number == 0 {
 			return err
 		}
-		frames, _ := decodeFrames(p.Frames)
-		if p.Number >= below || len(frames) != 1 || frames[0].damaged {
-			return errMalformed
-		}
-		records := frames[0].records
-		for i := range records {
-			records[i].at -= skewMs
+		records, err := p.records(below, skewMs)
+		if err != nil {
+			return err
 		}
 		if records, err = l.withoutKnown(ctx, records, untilMs); err != nil {
 			return err

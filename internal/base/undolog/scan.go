@@ -40,7 +40,7 @@ type scan struct {
 	idleSince time.Time
 	elements  *Elements // only for scanElements
 
-	predecessorRead bool
+	predecessorRead, borrowed bool
 }
 
 // erasures holds Log.erased of a scan's log, and of its predecessor.
@@ -205,6 +205,9 @@ func (sc *scan) extend(ctx context.Context, from string, floor Position) error {
 	sc.frames = snap.frames
 	if err == nil {
 		err = sc.readPredecessor(ctx, match)
+	}
+	if err == nil {
+		err = sc.borrow(ctx, match)
 	}
 	return cmp.Or(err, sc.sorter.err)
 }

@@ -79,6 +79,7 @@ type Timeline struct {
 
 	cells   cellSet      // nil until state is called
 	gaps    []Gap        // those that have not been crossed
+	merged  []Step       // the steps that precede those in the sorter; the next one is last
 	ahead   []Step       // the steps that Peek has found; the next one is last
 	held    int          // the size of the elements that the key has had so far
 	split   bool         // cells omits the elements; see Split
@@ -131,8 +132,8 @@ func (t *Timeline) Erased() bool {
 
 // Peek returns the step that Back would undo.
 func (t *Timeline) Peek() (Step, bool) {
-	if c, ok := t.scan.sorter.peek(); len(t.ahead) == 0 && ok && c.Key == t.Key {
-		t.ahead = append(t.ahead, t.pop(c))
+	if len(t.ahead) == 0 {
+		t.readAhead()
 	}
 	for len(t.gaps) > 0 && len(t.ahead) < 2 {
 		g := t.gaps[len(t.gaps)-1]
@@ -148,6 +149,20 @@ func (t *Timeline) Peek() (Step, bool) {
 		return Step{}, false
 	}
 	return t.ahead[len(t.ahead)-1], true
+}
+
+// readAhead appends the next recorded step to t.ahead, if there is one.
+func (t *Timeline) readAhead() {
+	c, ok := t.scan.sorter.peek()
+	if ok && c.Block == borrowedBlock && c.Key == t.Key {
+		t.mergeBorrowed()
+		c, ok = t.scan.sorter.peek()
+	}
+	if n := len(t.merged); n > 0 {
+		t.ahead, t.merged = append(t.ahead, t.merged[n-1]), t.merged[:n-1]
+	} else if ok && c.Key == t.Key {
+		t.ahead = append(t.ahead, t.pop(c))
+	}
 }
 
 // pop returns the step at the sorter's next cursor, which may consist of several items.

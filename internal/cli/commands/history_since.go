@@ -95,9 +95,15 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 	var page client.Past
 	var undoable time.Time // no undo reverts a change before this time
 	n, moved, collapsed := 0, 0, 0
+	call := &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: prefix, Past: &client.PastOptions{Moment: since}}
 	for more := true; more; more = page.Next != "" && (limit == 0 || n < limit || groups.Open()) {
-		o := client.PastOptions{Moment: since, Cursor: page.Next, Limit: max(limit-n, 0)}
-		if page, err = reply.Document[client.Past](conn.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: prefix, Past: &o})); err != nil {
+		call.Past.Cursor, call.Past.Limit = page.Next, max(limit-n, 0)
+		if a.output == formatTable {
+			page, err = burst.Read(ctx, conn, call)
+		} else { // a script may poll for the changes that have arrived since its last call
+			page, err = reply.Document[client.Past](conn.Call(ctx, call))
+		}
+		if err != nil {
 			return fmt.Errorf("history: %w", err)
 		}
 		undoable = laterOf(undoable, page.From)
@@ -158,6 +164,7 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 		a.note("no change matches" + notes.PrefixHint(keyspace, prefix))
 	}
 	a.notePast(page)
+	noteOtherKeepers(a.stderr, page.Node, call.Past.OtherKeepers)
 	return nil
 }
 

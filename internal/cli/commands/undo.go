@@ -91,7 +91,7 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():
-		since := plan.Since(plan.To)
+		since := plan.Moment(plan.To)
 		if o.Request.Late && o.Since.Node == "" { // a node would exclude the overdue changes
 			since = display.Timestamp(plan.To)
 		}
@@ -183,19 +183,19 @@ func (a *app) notePlan(p transfer.Plan) {
 
 // noteMissedWrites names the other histories that a plan has read, and warns if late writes may make it wrong.
 func noteMissedWrites(w io.Writer, p transfer.Plan, o transfer.UndoOptions) {
-	if len(p.OtherNodes) > 0 {
-		fmt.Fprintf(w, "meshkv: also reading the history of %s, because some writes have reached %s late\n", display.Printable(strings.Join(p.OtherNodes, ", ")), display.Printable(p.Node))
-	}
+	noteOtherKeepers(w, p.Node, p.OtherNodes)
 	switch keys := p.Indirect(); {
 	case o.Request.Rollback && p.Late > 0:
 		fmt.Fprintf(w, "meshkv: the rollback also reverts the earlier changes that arrived after that time; to keep them, use 'meshkv undo' with --since %s\n", display.Timestamp(p.To))
-	case !o.Request.Rollback && p.Missed && len(keys) > 0:
-		advice := ""
-		if o.Since.Node != "" {
-			advice = "; omit @" + display.Printable(o.Since.Node) + " to read the other nodes' histories too"
-		}
-		fmt.Fprintf(w, "meshkv: the changes of %s, such as %.100q, have arrived late, so the history may lack values that were overwritten meanwhile%s\n",
-			display.Keys(len(keys)), keys[0], advice)
+	case len(keys) > 0:
+		fmt.Fprintf(w, "meshkv: the changes of %s, such as %.100q, have arrived late, and no reachable node has recorded them all, so the history may lack values that were overwritten meanwhile\n",
+			display.Keys(len(keys)), keys[0])
+	}
+}
+
+func noteOtherKeepers(w io.Writer, node string, others []string) {
+	if len(others) > 0 {
+		fmt.Fprintf(w, "meshkv: also reading the history of %s, because some writes have reached %s late\n", display.Printable(strings.Join(others, ", ")), display.Printable(node))
 	}
 }
 
@@ -209,7 +209,7 @@ func noteRestores(w io.Writer, p transfer.Plan, rollback bool) {
 		flag = "--to"
 	}
 	fmt.Fprintf(w, "meshkv: this reverts a restore or an import (%s); to keep it, use %s %s\n",
-		display.Plural(p.Restores, "change"), flag, display.ShellQuote(p.Since(p.Restored.Add(time.Millisecond))))
+		display.Plural(p.Restores, "change"), flag, display.ShellQuote(p.Moment(p.Restored.Add(time.Millisecond))))
 }
 
 func (a *app) noteUnreachable(nodes []string) {

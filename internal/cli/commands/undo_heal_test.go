@@ -80,16 +80,21 @@ func TestUndoAfterPartition(t *testing.T) {
 	for name, c := range map[string]struct {
 		selection string
 		bothSides bool // the mistakes alternate between the sides
-		listed    bool // some keys need --late
+		listed    bool // the side of the mistakes has no history, so some keys need --late
 	}{
 		"period":             {selection: "--since SINCE --until UNTIL"},
 		"node":               {selection: "--since SINCE --node a1"},
-		"node, other side":   {selection: "--since SINCE@a3 --node a1", listed: true},
+		"node, other side":   {selection: "--since SINCE@a3 --node a1"},
+		"no history":         {selection: "--since SINCE@a3 --node a1", listed: true},
 		"period, both sides": {selection: "--since SINCE --until UNTIL", bothSides: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
-				all, keys := bed.cluster.Form(nodetest.Shape{Agents: 4}), healedKeys()
+				shape := nodetest.Shape{Agents: 4}
+				if c.listed {
+					shape = withoutHistoryAt(4, "a1", "a2")
+				}
+				all, keys := bed.cluster.Form(shape), healedKeys()
 				sides := []shell{{bed, all[0]}, {bed, all[2]}}
 				culprit := func(key int) int {
 					if c.bothSides {
@@ -152,7 +157,7 @@ func TestUndoAfterPartition(t *testing.T) {
 // One anti-entropy round brings the writes of several nodes and times, and only some are selected.
 func TestUndoSeparatesWritesOfOneRound(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		all := bed.cluster.Form(withoutHistoryAt(4, "a1", "a2"))
 		s, good, bad := shell{bed, all[2]}, shell{bed, all[0]}, shell{bed, all[1]}
 		s.do("counter add ks/n 100", "set add ks/s a")
 		nodetest.AwaitConverged(t, "ks", all...)
@@ -213,7 +218,7 @@ func TestUndoReadsHistoryOfEachSide(t *testing.T) {
 }
 
 // In each case, only one of the histories leads to the good value. a3 is alone on its side.
-func TestUndoChoosesHistoryOfKey(t *testing.T) {
+func TestUndoFindsGoodValueInEitherHistory(t *testing.T) {
 	skewed := func(skew time.Duration) func(a1, a3 shell, startPeriod func()) {
 		return func(_, a3 shell, startPeriod func()) {
 			a3.m.SkewClock(skew)
@@ -289,7 +294,7 @@ func TestUndoDistrustsNewHistory(t *testing.T) {
 	})
 }
 
-// The history of a1 starts the key with the write of the first undo.
+// The own history of a1 starts the key with the write of the first undo.
 func TestRepeatedUndoKeepsKeyFromOtherHistory(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
@@ -302,7 +307,7 @@ func TestRepeatedUndoKeepsKeyFromOtherHistory(t *testing.T) {
 		other.do("del ks/new")
 		bed.heal(all)
 		r := s.expect("undo ks --since "+since, codeOK, "1 put")
-		s.expect("undo ks --since "+since+"@a1", codeOK, `skip +new .*an earlier undo`)
+		s.expect("undo ks --since "+since+"@a1", codeOK, "0 put, 0 deleted, 1 equal")
 		s.values("a=1 new=good")
 		s.do(suggestedUndo(t, r.stderr, "to undo this"))
 		s.values("a=1")
@@ -335,8 +340,8 @@ func TestUndoOfConsulFlagsAfterPartition(t *testing.T) {
 	})
 }
 
-// Each keeper's keys take several calls.
-func TestSharedUndoOfManyKeys(t *testing.T) {
+// The borrowed changes fill several segments, and the plan several pages.
+func TestUndoOfManyKeysAfterPartition(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
 		s := shell{bed, all[1]}

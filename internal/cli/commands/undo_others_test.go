@@ -2,12 +2,14 @@ package commands
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/node"
 )
 
 // cutOff blocks the traffic between a node and its peers. Commands still reach it.
@@ -73,9 +75,18 @@ func TestDifferentUndosOnBothSidesOfPartition(t *testing.T) {
 	})
 }
 
+// withoutHistoryAt returns a shape in which the given agents have no data directory, and so keep no history.
+func withoutHistoryAt(agents int, names ...string) nodetest.Shape {
+	return nodetest.Shape{Agents: agents, Configure: func(cfg *node.Config) {
+		if slices.Contains(names, cfg.Name) {
+			cfg.Durability = node.DurabilityMemory
+		}
+	}}
+}
+
 func TestUndoSkipsLateWrites(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+		all := bed.cluster.Form(withoutHistoryAt(3, "a3"))
 		s, edge := shell{bed, all[0]}, shell{bed, all[2]}
 		s.do("put ks/both old")
 		nodetest.AwaitConverged(t, "ks", all...)
@@ -165,7 +176,7 @@ func TestUndoWaitsForSlowKeeperWithMoreHistory(t *testing.T) {
 // listed, and the flag that the list names reverts them.
 func TestUndoListsWritesOfSlowClock(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		all := bed.cluster.Form(withoutHistoryAt(2, "a2"))
 		s, slow := shell{bed, all[0]}, shell{bed, all[1]}
 		s.do("put ks/a old", "put ks/b old")
 		nodetest.Settle(time.Minute)

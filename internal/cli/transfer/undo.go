@@ -110,34 +110,22 @@ func undoIn(ctx context.Context, named *bulk.Target, o UndoOptions, approve func
 		}
 		c.Conn.ShowProgress("")
 	}
-	keepers := []*undoer{&u}
-	if len(u.others) > 0 {
-		if keepers, err = u.planTogether(ctx, &plan); err != nil {
-			return Plan{}, err
-		}
-		c.Conn.ShowProgress("")
-	}
 	plan.DryRun = o.DryRun
 	if err := approve(plan); err != nil || o.DryRun || plan.Put+plan.Deleted == 0 {
 		return plan, err
 	}
-	return u.execute(ctx, plan, keepers)
+	return u.execute(ctx, plan)
 }
 
-// An undoer is the state of one [Client.Undo] at one keeper of the history.
+// An undoer is the state of one [Client.Undo].
 type undoer struct {
 	*bulk.Target
 	since   client.Moment
+	others  []string // see client.PastOptions.OtherKeepers
 	request undo.Request
 	bounded bool          // the user has given the period an end
 	skew    time.Duration // of the clock of the node that has the history, rounded down
 	maxSkew time.Duration // the same, rounded up
-
-	// These are set only if several keepers share the keys; see planTogether.
-	others    []string
-	secondary bool       // this is one of the first keeper's others
-	rows      []undo.Key // of the plan, including the unchanged keys
-	keys      []string   // those that this keeper executes, sorted
 
 	sparesMoves bool   // as in undo.Result
 	movedFrom   string // as in undo.Result
@@ -146,7 +134,7 @@ type undoer struct {
 }
 
 func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (client.Past, error) {
-	o := &client.PastOptions{Moment: u.since, Cursor: cursor, Undo: &u.request}
+	o := &client.PastOptions{Moment: u.since, Cursor: cursor, OtherKeepers: u.others, Undo: &u.request}
 	page, err := reply.Document[client.Past](u.Conn.Call(ctx, &client.Call{Op: op, Keyspace: u.Name(), Key: u.Prefix, Past: o}))
 	if reply.IsUnknownOperation(err) {
 		err = errV04
@@ -180,7 +168,6 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		}
 	}
 	p = Plan{Result: Result{Name: u.Name()}, Differences: []KeyPlan{}, Prefix: u.Prefix, Strong: u.Strong != nil}
-	u.rows = nil
 	for page := (client.Past{}); p.Node == "" || page.Next != ""; {
 		sent := time.Now()
 		if page, err = u.call(ctx, client.OpPlanUndo, page.Next); err != nil {
@@ -190,15 +177,14 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
 			u.sparesMoves, u.movedFrom, u.movedMs = page.Undo.SparesMoves, page.Undo.MovedFrom, page.Undo.MovedMs
 			u.returnedTo, u.maxSkew = page.Undo.ReturnedTo, page.Now.Sub(sent)
-			u.others = append(u.others, page.Undo.OtherKeepers...) // a second plan names its node, and so gets none
-			p.To, p.Node, p.Planned = page.At.UTC(), page.Node, page.Now.UTC()
+			if u.others == nil && len(page.OtherKeepers) > 0 { // the page lacks what only their histories have
+				u.others, page = page.OtherKeepers, client.Past{}
+				continue
+			}
+			p.To, p.Node, p.OtherNodes, p.Planned = page.At.UTC(), page.Node, u.others, page.Now.UTC()
 		}
 		p.add(page)
 		p.Late, p.Equal, p.AtStart = max(p.Late, page.Late), p.Equal+page.Undo.Equal, p.AtStart+page.Undo.AtStart
-		if u.secondary || len(u.others) > 0 {
-			u.rows = append(append(u.rows, page.Undo.Keys...), page.Undo.Unchanged...)
-		}
-		p.Missed = p.Missed || page.Undo.Missed
 		p.addRestores(page.Undo)
 		u.Conn.ShowProgress("reading the history: " + display.Keys(p.Put+p.Deleted) + " to restore")
 	}
@@ -208,21 +194,16 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 	return p, nil
 }
 
-// execute has the keepers write their keys of the plan. It returns what they have done, even if one fails.
-func (u *undoer) execute(ctx context.Context, plan Plan, keepers []*undoer) (done Plan, err error) {
+// execute has the node write the plan. It returns what the node has done, even if it fails.
+func (u *undoer) execute(ctx context.Context, plan Plan) (done Plan, err error) {
 	done = plan
 	done.resetKeys()
 	done.UndoTo = timeAt(u.skew)
 	id := strings.ToLower(rand.Text()[:8])
 	pass := func(deletes bool) error {
-		for _, k := range keepers {
-			w := &k.request.Write
-			w.ID, w.Override, w.Deletes = id, u.Settings.Frozen, deletes
-			if err := k.write(ctx, &done, plan.Put+plan.Deleted); err != nil {
-				return err
-			}
-		}
-		return nil
+		w := &u.request.Write
+		w.ID, w.Override, w.Deletes = id, u.Settings.Frozen, deletes
+		return u.write(ctx, &done, plan.Put+plan.Deleted)
 	}
 	// A node that a runaway writer has filled takes the puts only after the deletes.
 	frees := slices.ContainsFunc(plan.Differences, func(d KeyPlan) bool { return d.reason == "" && d.Current != "" })
@@ -247,12 +228,11 @@ func timeAt(skew time.Duration) time.Time {
 
 // write executes all pages once, and adds them to done.
 func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
-	freed, keys := done.Put+done.Deleted > 0, u.keys
+	freed := done.Put+done.Deleted > 0
 	for cursor, progress := "", time.Now(); ; {
 		written := min(done.Put+done.Deleted, total)
 		full := barWidth * written / total
 		u.Conn.ShowProgress(fmt.Sprintf("[%s%s] %s of %s", strings.Repeat("#", full), strings.Repeat("-", barWidth-full), display.Thousands(written), display.Keys(total)))
-		u.request.Keys = firstKeys(keys)
 		page, err := u.call(ctx, client.OpUndo, cursor)
 		if err != nil {
 			if !u.retries(err, time.Since(progress), freed) {
@@ -263,14 +243,9 @@ func (u *undoer) write(ctx context.Context, done *Plan, total int) error {
 			}
 			continue
 		}
-		if u.secondary { // a key that may have changed in its gaps has stayed with the first keeper
-			page.Gaps = nil
-		}
 		done.add(page)
 		done.Client, u.request.Write.NoWait = page.Undo.Client, u.request.Write.NoWait || page.Undo.Unconfirmed
-		passed, _ := slices.BinarySearch(keys, page.Undo.NextKey)
-		keys = keys[passed:]
-		if cursor, progress = page.Next, time.Now(); cursor == "" || u.keys != nil && len(keys) == 0 {
+		if cursor, progress = page.Next, time.Now(); cursor == "" {
 			return nil
 		}
 	}

@@ -40,7 +40,6 @@ type Plan struct {
 	Planned      time.Time `json:"-"` // when Node began the plan
 	Ended        time.Time `json:"-"` // by the clock of Node, no write is later
 	OtherClients []string  `json:"-"` // see undo.Result
-	Missed       bool      `json:"-"` // see undo.Result
 	OtherNodes   []string  `json:"-"` // whose histories have been read besides that of Node
 }
 
@@ -48,14 +47,6 @@ type Plan struct {
 // the time may fall in the middle of the writes to undo.
 func (p *Plan) Moment(t time.Time) string {
 	return display.Timestamp(t) + "@" + display.Printable(p.Node)
-}
-
-// Since formats t as the start of another selection. It is like Moment, but names no node if p has needed several.
-func (p *Plan) Since(t time.Time) string {
-	if len(p.OtherNodes) > 0 {
-		return display.Timestamp(t)
-	}
-	return p.Moment(t)
 }
 
 // Skipped returns the keys that are skipped for the given reason.
@@ -103,7 +94,7 @@ type KeyPlan struct {
 	Diff    []string `json:"diff,omitempty"` // from the current to the earlier value, if either is shortened
 
 	reason   undo.Reason
-	indirect bool // see undo.Evidence
+	indirect bool // see undo.Key
 }
 
 // RoutineKind returns "" if even a long list must include d. Otherwise the list needs only a few
@@ -126,10 +117,10 @@ func (p *Plan) addRestores(r *undo.Result) {
 	}
 }
 
-// Indirect returns the keys whose earlier value may be outdated, because no history that was read has received their changes directly.
+// Indirect returns the keys whose earlier value may be outdated, because no history has all their changes.
 func (p *Plan) Indirect() (keys []string) {
 	for _, d := range p.Differences {
-		if d.indirect && d.reason == "" {
+		if d.indirect {
 			keys = append(keys, d.Key)
 		}
 	}
@@ -143,7 +134,7 @@ func (p *Plan) resetKeys() {
 
 func (p *Plan) addKeys(keys []undo.Key) {
 	for _, k := range keys {
-		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason, indirect: k.Evidence.Indirect}
+		d := KeyPlan{Action: string(k.Action), Key: display.Printable(k.Key), Current: k.Current, Then: k.Then, Diff: display.Diff(k.CurrentValue, k.ThenValue), reason: k.Reason, indirect: k.Indirect}
 		p.Count(k.Action)
 		if k.Action == undo.Skip {
 			d.Then = "(" + string(k.Reason) + ")"

@@ -38,9 +38,6 @@ type Request struct {
 	// Fences are the prefixes of a strong keyspace that are or were in an eventual keyspace.
 	Fences [][]byte `json:"fences,omitempty"`
 
-	// Keys, if not empty, limits a page to these sorted keys. The page ends after the last one.
-	Keys [][]byte `json:"keys,omitempty"`
-
 	// Counters, if not nil, replaces the selection. A restore or an import has the node give these keys
 	// their values, because only the history knows the running totals that a delete has removed.
 	Counters *Counters `json:"counters,omitempty"`
@@ -95,7 +92,6 @@ const (
 	Late      Reason = "written before --since, as far as is known, and arrived later; --late reverts it too"
 	Overdue   Reason = "written before --until, as far as is known, and arrived later; --late reverts it too"
 	Unknown   Reason = "the history does not say who changed it, or when"
-	Undone    Reason = "an earlier undo has restored it, perhaps from another node's history; to revert that, run the command that the earlier undo printed"
 	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"
 	Expired   Reason = "the earlier value has expired"
@@ -118,14 +114,6 @@ type Result struct {
 	Equal   int     // keys that need no write
 	// AtStart counts the changes at exactly the time of a rollback, which it does not revert.
 	AtStart int
-	// Unchanged lists the keys that Equal counts, in the plan for an undo of an eventual keyspace.
-	Unchanged []Key
-	// NextKey is the key at which the next page starts.
-	NextKey string
-	// Missed is true if some write in the period has reached the node late, or only by anti-entropy.
-	Missed bool
-	// OtherKeepers is set if Missed is true, and the call names no node. Their histories may know more.
-	OtherKeepers []string
 	// PlainCounters is true if a counter is repaired as by version 0.5, whose concurrent repairs add up.
 	PlainCounters bool
 	// Restores counts the selected changes that a restore or an import has made to the keys that
@@ -152,22 +140,13 @@ type Result struct {
 	ReturnedTo string
 }
 
-// Evidence says how well a node's history knows the changes of a key that may be selected. A change is
-// direct if it has arrived as an op, not by anti-entropy, and certainly belongs to the period.
-type Evidence struct {
-	// DirectSinceMs is the Unix time of the oldest change. It is 0 unless that change is direct, and the
-	// history can decide on all others.
-	DirectSinceMs int64
-	// Indirect is true if some change is not direct, so the plan may lack a value that was overwritten.
-	Indirect bool
-}
-
 // A Key is what an undo does with one key.
 type Key struct {
-	Key      string
-	Action   Action
-	Reason   Reason // only for Skip
-	Evidence Evidence
+	Key    string
+	Action Action
+	Reason Reason // only for Skip
+	// Indirect is true if no history has some of the selected writes, but only their outcome. The earlier value may then be outdated.
+	Indirect bool
 	// Current and Then describe the values for people, in one short line each.
 	Current, Then string
 	// CurrentValue and ThenValue are set in a plan if both values are plain, and a description

@@ -136,6 +136,7 @@ const (
 	Overwrite  Option = "overwrite"   // the mistake writes bad values instead of deleting the keys
 	Whole      Option = "whole"       // the command covers the keyspace, and not only the workload's prefix
 	Busy       Option = "busy"        // the workloads write during the procedure
+	Split      Option = "split"       // the mistake, and the last good writes, are made on both sides of a partition
 	Missing    Option = "missing"     // only missing keys are restored
 	Exact      Option = "exact"       // keys that the backup or export lacks are deleted
 	Staged     Option = "staged"      // the push proceeds in stages, which watch the service's health
@@ -178,7 +179,7 @@ var procedures = []procedureSpec{
 	{name: SetVoters, weight: 1, minServers: 3, options: []Option{Hurry}},
 	{name: Fault, hasKind: true, options: []Option{Agent, Leader, Restart, Overlap, Forever, Long}},
 	{name: Mistake, hasKind: true, options: []Option{Agent, Overwrite, Whole}},
-	{name: Undo, hasKind: true, options: []Option{Agent, Overwrite, Whole, Busy}},
+	{name: Undo, hasKind: true, options: []Option{Agent, Overwrite, Whole, Busy, Split}},
 	{name: Rollback, hasKind: true, options: []Option{Agent, Overwrite, Whole, Busy}},
 	{name: RollbackFile, hasKind: true, options: []Option{Agent, Overwrite, Busy}},
 	{name: RestoreKeys, hasKind: true, options: []Option{Agent, Overwrite, Busy, Missing, Exact}},

@@ -20,7 +20,7 @@ import (
 const (
 	// stragglerTimeout is how long a read waits for the other keepers once one has the whole answer.
 	stragglerTimeout = time.Second
-	// gapTimeout applies instead if that answer has a gap, or has missed writes. A keeper with more history takes longer to read it.
+	// gapTimeout applies instead if that answer has a gap. A keeper with more history takes longer to read it.
 	gapTimeout = 30 * time.Second
 )
 
@@ -95,7 +95,7 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 		wg.Go(func() {
 			switch pages[i], errs[i] = k.ask(ctx, keeper.name, c); {
 			case errs[i] != nil:
-			case pages[i].Gap == "" && !missesWrites(pages[i]):
+			case pages[i].Gap == "":
 				afterWhole()
 			default:
 				afterGap()
@@ -124,16 +124,12 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 		}
 	}
 	if len(answers) > 0 { // of equal answers, MinFunc returns that of the most senior node
-		best := slices.MinFunc(answers, func(a, b client.Past) int {
+		return slices.MinFunc(answers, func(a, b client.Past) int {
 			return cmp.Or(
 				cmp.Compare(min(len(a.Gap), 1), min(len(b.Gap), 1)), a.From.Compare(b.From), cmp.Compare(len(a.Gaps), len(b.Gaps)),
 				cmp.Compare(a.Late, b.Late), cmp.Compare(a.Repaired, b.Repaired),
 			)
-		})
-		if missesWrites(best) {
-			best.Undo.OtherKeepers = otherKeepers(answers, best)
-		}
-		return best, nil
+		}), nil
 	}
 	switch why := strings.Join(reasons, "; "); {
 	case unreached && why == "":
@@ -143,17 +139,4 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 	default:
 		return client.Past{}, errNoHistory(c.Keyspace, cmp.Or(why, "no live node keeps it; that needs a node with a data directory, and version 0.4 on all nodes"))
 	}
-}
-
-// missesWrites reports whether p plans an undo for which other keepers may know more.
-func missesWrites(p client.Past) bool { return p.Undo != nil && p.Undo.Missed }
-
-// otherKeepers returns the nodes of the answers besides best that can plan a part of its undo.
-func otherKeepers(answers []client.Past, best client.Past) (others []string) {
-	for _, p := range answers {
-		if p.Node != best.Node && p.Undo.SparesMoves { // version 0.5 cannot
-			others = append(others, p.Node)
-		}
-	}
-	return others
 }

@@ -177,7 +177,8 @@ type donor struct {
 // donor. The error says which nodes have not answered.
 func (k *Keeper) bestDonor(ctx context.Context, l *undolog.Log, nodes []string, startMs int64) (best donor, errs error) {
 	for _, node := range nodes {
-		r, skewMs, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name()})
+		r, clock, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name()})
+		skewMs := inheritedSkewMs(l, clock)
 		if !errors.Is(err, client.ErrNotFound) {
 			errs = errors.Join(errs, err)
 		}
@@ -233,8 +234,8 @@ func (k *Keeper) otherKeepers(l *undolog.Log) (nodes []string) {
 	return nodes
 }
 
-// askKeeper sends a request to another node, and also returns how far that node's log is ahead in time.
-func (k *Keeper) askKeeper(ctx context.Context, node string, q handoverRequest) (r handoverReply, skewMs int64, err error) {
+// askKeeper sends a request to another node, and measures that node's clock.
+func (k *Keeper) askKeeper(ctx context.Context, node string, q handoverRequest) (r handoverReply, clock skewRange, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	text, _ := json.Marshal(q) // a request always marshals
@@ -243,13 +244,20 @@ func (k *Keeper) askKeeper(ctx context.Context, node string, q handoverRequest) 
 	if err == nil {
 		err = msgpack.Unmarshal(b, &r)
 	}
-	// The peer has read its clock at some time during the call. All replicas of a strong keyspace
-	// use the same timestamps.
-	theirs, received := time.UnixMilli(r.NowMs), k.cfg.Now()
-	if skewed := theirs.Before(sent.Add(-minSkew)) || theirs.After(received.Add(minSkew)); err == nil && skewed && !isStrong(parseLogName(q.Log)) {
-		skewMs = theirs.Sub(received).Milliseconds()
+	if err != nil {
+		return r, clock, err
 	}
-	return r, skewMs, err
+	theirs := time.UnixMilli(r.NowMs) // read at some time during the call
+	return r, skewRange{theirs.Sub(k.cfg.Now()), theirs.Sub(sent)}, nil
+}
+
+// inheritedSkewMs returns by how much the times in another node's copy of l are corrected. All replicas of a
+// strong keyspace use the same timestamps.
+func inheritedSkewMs(l *undolog.Log, clock skewRange) int64 {
+	if isStrong(idOf(l)) || clock.allows(0, minSkew) {
+		return 0
+	}
+	return clock.least.Milliseconds()
 }
 
 // ServeHandover executes client.OpHandOverHistory for another node.
@@ -303,13 +311,13 @@ func (k *Keeper) HandOver(ctx context.Context) error {
 				}
 				ctx, cancel := context.WithTimeout(ctx, stallTimeout/4)
 				defer cancel()
-				r, skewMs, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name(), Adopt: true})
+				r, clock, err := k.askKeeper(ctx, node, handoverRequest{Log: l.Name(), Adopt: true})
 				if err != nil {
 					silent[node] = ctx.Err() != nil
 					return errors.Is(err, client.ErrNotFound)
 				}
 				starts += r.Reach.Start.ToMs
-				return !r.Inheriting || r.Reach.Start.ToMs-skewMs <= own.Start.ToMs
+				return !r.Inheriting || r.Reach.Start.ToMs-inheritedSkewMs(l, clock) <= own.Start.ToMs
 			})
 			if len(pending[l]) == 0 {
 				delete(pending, l)

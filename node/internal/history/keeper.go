@@ -57,6 +57,7 @@ type Keeper struct {
 	orphaned map[*undolog.Log]time.Time
 
 	heirs heirs
+	skews skews
 
 	consulScans consulScans
 }

@@ -72,11 +72,14 @@ func (k *Keeper) read(ctx context.Context, c *client.Call, p *page) (err error) 
 	case p.start.Removed:
 		return errNoHistory(c.Keyspace, "the history from before its removal has just ended")
 	}
+	if err := k.borrow(&r); err != nil {
+		return err
+	}
 	switch c.Op {
 	case client.OpChangesSince:
-		return r.changes(ctx)
+		err = r.changes(ctx)
 	case client.OpPlanUndo, client.OpUndo:
-		return k.undo(ctx, &r)
+		err = k.undo(ctx, &r)
 	case client.OpGetAt:
 		err = r.entry(ctx)
 	case client.OpListAt:
@@ -85,9 +88,12 @@ func (k *Keeper) read(ctx context.Context, c *client.Call, p *page) (err error) 
 		return fmt.Errorf("%w: this node does not know the operation %v", client.ErrBadRequest, c.Op)
 	}
 	switch {
-	case r.coverage.Gap != "":
+	case readsState && r.coverage.Gap != "":
 		return errNoHistory(c.Keyspace, "at node "+r.Node+", "+r.coverage.Gap)
-	case err == nil && r.space != nil && c.Op == client.OpGetAt:
+	case err != nil:
+	case !readsState:
+		k.offerLenders(ctx, &r)
+	case r.space != nil && c.Op == client.OpGetAt:
 		return checkEntry(r.Entry) // for an eventual keyspace, the node that has asked the keepers does this
 	}
 	return err
@@ -97,6 +103,9 @@ func (k *Keeper) read(ctx context.Context, c *client.Call, p *page) (err error) 
 func (r *reader) setCoverage(c undolog.Coverage) {
 	if r.space != nil {
 		checkClock(&c, r.Now)
+	}
+	if r.query.Lenders != nil { // the late changes no longer count as made after the page's time
+		c.Late = 0
 	}
 	c.Whole = c.Whole && !followsRemoval(idOf(cmp.Or(r.query.Predecessor, r.log)))
 	switch {

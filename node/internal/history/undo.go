@@ -12,7 +12,6 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
-	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -48,15 +47,13 @@ type undoer struct {
 	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. Any change
 	// that creates a value before the last restore has ended may then be a restore that the history has not marked.
 	spansRemoval bool
-	incomplete   bool // the history starts within the period, or has a gap in it
 }
 
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
 	repair.Write
-	strong     strongKey
-	evidence   undo.Evidence
-	undoesUndo bool // it deletes a key that an undo has created, although the request does not name that undo
+	strong   strongKey
+	indirect bool // see stepNotes
 }
 
 // undo fills the page of r.
@@ -77,7 +74,6 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 		u.sinceMs++
 	}
 	reach, ok := r.log.Reach()
-	u.incomplete = u.sinceMs < reach.Start.ToMs && !reach.Whole || slices.ContainsFunc(reach.Gaps, func(g undolog.Gap) bool { return g.ToMs > u.sinceMs })
 	if ok && u.sinceMs < reach.Start.ToMs {
 		agedOut := reach.Trimmed && !reach.Evicted // a large restore may have evicted its own start
 		u.spansRemoval = !agedOut && k.reusesName(idOf(r.log))
@@ -109,16 +105,11 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 		u.endLarge()
 	}
 	u.list(writes)
-	u.result.NextKey, u.request.Keys = u.next.Key, nil // the result need not repeat the keys
-	u.result.Missed = u.readsOtherKeepers() && (u.Repaired > 0 || u.coverage.Delayed)
 	if err == nil {
 		u.parkConsul()
 	}
 	return err
 }
-
-// readsOtherKeepers reports whether the client may leave some keys to other keepers. A rollback restores the state of one node.
-func (u *undoer) readsOtherKeepers() bool { return u.space == nil && !u.request.Rollback }
 
 // reusesName reports whether a removed keyspace has had the name of id.
 func (k *Keeper) reusesName(id holdings.ID) bool {
@@ -138,16 +129,9 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 	}
 	countsAll := u.request.Rollback && !writes
 	changedOnly := !u.request.Rollback || writes && u.request.Write.Deletes // a key expires without a change
-	only, limited := u.request.Keys, len(u.request.Keys) > 0
 	err := u.eachKey(ctx, changedOnly, func(t *undolog.Timeline) (bool, error) {
-		for len(only) > 0 && string(only[0]) < t.Key {
-			only = only[1:]
-		}
-		if len(only) > 0 && string(only[0]) != t.Key {
-			return true, nil
-		}
 		next := cursor{Key: t.Key}
-		if writes && len(u.keys) == pageWrites || limited && len(only) == 0 {
+		if writes && len(u.keys) == pageWrites {
 			u.continueAt(next)
 			return false, nil
 		}
@@ -170,35 +154,15 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 			u.keys, u.bytes = append(u.keys, k), u.bytes+k.size()
 		case selected && !countsAll, countsAll && k.Exists:
 			u.result.Equal++
-			if u.readsOtherKeepers() && !writes {
-				u.result.Unchanged = append(u.result.Unchanged, undo.Key{Key: k.Key, Evidence: k.evidence})
-				u.bytes += itemBytes + len(k.Key)
-			}
 		}
 		return true, nil
 	})
-	u.spareRestored()
 	if i := slices.IndexFunc(u.coverage.Gaps, func(g undolog.Gap) bool { return g.ToMs >= u.sinceMs }); u.request.Rollback && i >= 0 {
 		return errNoHistory(u.call.Keyspace, "at node "+u.Node+", "+u.coverage.Gap)
 	} else if u.request.Rollback {
 		u.Gap, u.Gaps = "", nil
 	}
 	return err
-}
-
-// spareRestored keeps a repeated undo from deleting a key that it has restored from another keeper's history.
-// Anti-entropy omits a key that was created and deleted, so this history then starts with the undo's write.
-func (u *undoer) spareRestored() {
-	if !u.readsOtherKeepers() || u.Repaired == 0 {
-		return
-	}
-	for i := range u.keys {
-		if k := &u.keys[i]; k.undoesUndo {
-			k.Skip(undo.Undone)
-			k.evidence = undo.Evidence{}
-			delete(u.consul.fields, consulmount.Field(k.Key))
-		}
-	}
 }
 
 // planKey also reports whether the key has a selected change.
@@ -241,10 +205,7 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
 	u.result.AtStart += r.atStart
-	k.evidence, k.undoesUndo = r.evidence, r.beginsWithUndo && k.Action == undo.Delete && u.request.Client == "" && !t.Large()
-	if u.incomplete && u.mayLackChange(t, k.Want) {
-		k.evidence.DirectSinceMs = 0
-	}
+	k.indirect = r.indirect
 	if k.Action != "" {
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
@@ -273,13 +234,14 @@ func (k *plannedKey) size() int {
 // list adds u.keys to the result.
 func (u *undoer) list(executed bool) {
 	for _, k := range u.keys {
-		listed := undo.Key{Key: k.Key, Action: k.Action, Evidence: k.evidence, Current: describeValue(k.Have), Then: describeValue(k.Want)}
+		listed := undo.Key{Key: k.Key, Action: k.Action, Current: describeValue(k.Have), Then: describeValue(k.Want)}
 		if k.Action != "" {
 			if !executed && k.Have.Kind == crdt.KindRegister && k.Want.Kind == crdt.KindRegister {
 				if have, want := k.Have.Parts[0].Value, k.Want.Parts[0].Value; display.Truncated(have) || display.Truncated(want) {
 					listed.CurrentValue, listed.ThenValue = have, want
 				}
 			}
+			listed.Indirect = k.indirect && u.mayBorrow() && u.missedWrites()
 			u.result.Keys = append(u.result.Keys, listed)
 			if k.Want.Kind == crdt.KindCounter && u.keeper.cfg.Level() < protocol.CounterRepairs {
 				u.result.PlainCounters = true
@@ -287,7 +249,7 @@ func (u *undoer) list(executed bool) {
 		}
 		// The pass for the deletes leaves the skipped keys to the second pass, which sees them again.
 		if k.Skipped != "" && !(executed && u.request.Write.Deletes) {
-			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Evidence: k.evidence, Current: listed.Current})
+			u.result.Keys = append(u.result.Keys, undo.Key{Key: k.Key, Action: undo.Skip, Reason: k.Skipped, Current: listed.Current})
 		}
 	}
 	u.result.Unreachable = append(u.result.Unreachable, u.unreachable()...) // awaitReplicas may have found more

@@ -188,14 +188,8 @@ func (u *undoer) listFlags() {
 		}
 	}
 	slices.Sort(keys)
-	evidence := make(map[string]undo.Evidence, len(keys))
-	u.result.Unchanged = slices.DeleteFunc(u.result.Unchanged, func(k undo.Key) bool {
-		_, listed := slices.BinarySearch(keys, k.Key)
-		evidence[k.Key] = k.Evidence
-		return listed
-	})
 	for _, key := range slices.Compact(keys) {
 		u.result.Equal = max(u.result.Equal-1, 0)
-		u.result.Keys = append(u.result.Keys, undo.Key{Key: key, Action: undo.Put, Current: "(other Consul flags)", Then: "(the same value)", Evidence: evidence[key]})
+		u.result.Keys = append(u.result.Keys, undo.Key{Key: key, Action: undo.Put, Current: "(other Consul flags)", Then: "(the same value)"})
 	}
 }

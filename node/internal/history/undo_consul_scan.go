@@ -94,7 +94,7 @@ func (ss *consulScans) park(id consulScanID, s *consulScan) {
 }
 
 func (u *undoer) consulScanID(next string) consulScanID {
-	query := undolog.Query{AtMs: u.sinceMs, Prefix: u.query.Prefix}
+	query := undolog.Query{AtMs: u.sinceMs, Prefix: u.query.Prefix, Lenders: u.query.Lenders}
 	return consulScanID{u.log, query, undo.Write{ID: u.request.Write.ID, Deletes: u.request.Write.Deletes}, next}
 }
 
@@ -208,7 +208,7 @@ func fieldOf(c *crdt.Cell) string {
 
 // walkKey passes the timeline of one key to visit, unless the key neither exists nor has changed.
 func (u *undoer) walkKey(ctx context.Context, key string, visit func(*undolog.Timeline)) error {
-	q := undolog.Query{AtMs: u.query.AtMs, Prefix: key, Exact: true}
+	q := undolog.Query{AtMs: u.query.AtMs, Prefix: key, Exact: true, Lenders: u.query.Lenders}
 	_, _, err := u.log.Keys(ctx, q, key, false, u.source, func(t *undolog.Timeline) (bool, error) {
 		visit(t)
 		return true, nil

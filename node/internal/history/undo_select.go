@@ -3,11 +3,9 @@ package history
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/revert"
@@ -104,11 +102,4 @@ func (u *undoer) mayRestore(s *undolog.Step) bool {
 	madeBefore := func(atMs int64) bool { return s.AtMs < atMs || s.MadeBefore(atMs) }
 	unmarked := u.spansRemoval && (u.restoredMs == 0 || madeBefore(u.restoredMs+restoreSlackMs))
 	return len(s.Removed) == 0 && (unmarked || u.restoresKeyspace(s.Author, madeBefore))
-}
-
-// mayLackChange reports whether an unrecorded change may have produced want, the value before the selected
-// changes of t. A delete leaves no trace, so only a whole value can show that there was none. t must be rewound.
-func (u *undoer) mayLackChange(t *undolog.Timeline, want revert.Value) bool {
-	inPeriod := func(c *crdt.Cell) bool { return c.HLC.WallMs() >= u.sinceMs }
-	return want.Kind == 0 || want.Kind == crdt.KindSet || want.Kind == crdt.KindMap || t.Large() || slices.ContainsFunc(t.Cells(), inPeriod)
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/revert"
-	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // A stepReader presents the changes of one key to the planner, and notes what the result says
@@ -20,17 +19,15 @@ type stepReader struct {
 }
 
 type stepNotes struct {
-	selected       bool // some change is selected
-	written        bool // an earlier pass of this undo has written the key
-	afterRemoval   bool // some change may be the restore of a removed keyspace
-	undated        bool // a late delete without a time has removed a value; see stepReader.step
-	doubtful       bool // the history cannot decide on some change
-	evidence       undo.Evidence
-	beginsWithUndo bool  // an undo has made the oldest selected change
-	selectedMs     int64 // the time of the newest selected change
-	atStart        int   // see undo.Result, also for the other fields
-	restores       int
-	restoredMs     int64
+	selected     bool  // some change is selected
+	written      bool  // an earlier pass of this undo has written the key
+	afterRemoval bool  // some change may be the restore of a removed keyspace
+	undated      bool  // a late delete without a time has removed a value; see stepReader.step
+	indirect     bool  // a selected change has come from anti-entropy, and so may hide values that were overwritten meanwhile
+	selectedMs   int64 // the time of the newest selected change
+	atStart      int   // see undo.Result, also for the other fields
+	restores     int
+	restoredMs   int64
 }
 
 func (r *stepReader) cells(cells []*crdt.Cell) []*crdt.Cell {
@@ -71,9 +68,8 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	r.written = r.written || strings.HasSuffix(s.Author.Client, "undo-"+r.undoer.request.Write.ID)
 	r.selected = r.selected || step.Choice == revert.Selected
 	r.undated = r.undated || step.Choice == revert.Late && s.Undated() && slices.ContainsFunc(s.Removed, isWholeValue)
-	r.noteEvidence(s, step.Choice)
 	if step.Choice == revert.Selected {
-		r.selectedMs, r.beginsWithUndo = max(r.selectedMs, s.AtMs), step.ByUndo
+		r.selectedMs, r.indirect = max(r.selectedMs, s.AtMs), r.indirect || s.Reconciled()
 	}
 	if step.Choice == revert.Selected && restores && !r.undoer.cancelsOut(s) {
 		r.restores++
@@ -85,23 +81,6 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 // isWholeValue reports whether c belongs to a value that is reverted as a whole.
 func isWholeValue(c *crdt.Cell) bool {
 	return c.Kind != crdt.KindSet && c.Kind != crdt.KindMap && c.Kind != crdt.KindExpiry
-}
-
-// noteEvidence updates r.evidence with the next older change.
-func (r *stepReader) noteEvidence(s *undolog.Step, choice revert.Choice) {
-	u, e := r.undoer, &r.evidence
-	switch {
-	case choice == revert.Unknown, choice == revert.Overdue, choice == revert.Late && s.Undated():
-		r.doubtful, e.Indirect = true, true
-	case choice != revert.Selected:
-	case s.Reconciled(), s.MadeBefore(u.sinceMs), u.isOverdue(s):
-		e.DirectSinceMs, e.Indirect = 0, true
-	default:
-		e.DirectSinceMs = s.AtMs
-	}
-	if r.doubtful {
-		e.DirectSinceMs = 0
-	}
 }
 
 // origin returns the step that follows the oldest change of a rollback. A rollback wants the value at
