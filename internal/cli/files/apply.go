@@ -67,6 +67,9 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
 		return incompleteError{err}
 	}
+	if s.missedPrunedPush(p) {
+		omissions.OnRemove = s.noteRemoval
+	}
 	s.dir.SetOmissions(omissions)
 	return s.check(ctx, p)
 }

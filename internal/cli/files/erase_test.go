@@ -252,6 +252,37 @@ func TestHostKeepsFileOfMissedExclusion(t *testing.T) {
 	})
 }
 
+// After the excluding push is pruned, the host cannot tell an exclusion from a removal.
+func TestHostSavesFileOfPrunedExclusion(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}
+		f.addHosts(f.agents...)
+		h, store := f.hosts[0], f.store(f.agents[0])
+		defer func() { h.kill() }()
+		nodetest.Settle(10 * time.Second)
+		f.push(h.Machine, tree{"a": "1", ".env": "secret"})
+		h.kill()
+		var pruned string
+		for i := range 2 {
+			content, err := ReadDir(writeTree(t, tree{"a": fmt.Sprint(i + 2)}))
+			must(t, err)
+			draft, err := store.Prepare(t.Context(), content, DraftOptions{})
+			must(t, err)
+			_, err = store.Publish(t.Context(), draft, PublishOptions{Progress: func(string) {}})
+			must(t, err)
+			pruned = draft.record.Base
+		}
+		_, err := client.NewKeyspace(h.Client(nil), site.Keyspace).Delete(t.Context(), site.pushKey(pruned), nil)
+		must(t, err)
+		h.start()
+		f.await(tree{"a": "3"}, h)
+		saved, _ := filepath.Glob(filepath.Join(h.stateDir, "*", "edited", "*", "*"))
+		if len(saved) != 1 || filepath.Base(saved[0]) != ".env" {
+			t.Errorf("the host has saved %q, want only .env", saved)
+		}
+	})
+}
+
 func TestExcludedFileStaysUntilItIsErased(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}

@@ -101,6 +101,24 @@ func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) ([
 	return append(notIn(kept, index), p.Kept...), err
 }
 
+// missedPrunedPush reports whether a push between the live one and p is gone. If version 0.5 has pushed since, nothing
+// says which files it has excluded.
+func (s *syncer) missedPrunedPush(p plan.Push) bool {
+	live := s.dir.State().Live
+	for live.ID != "" && p.Compare(live) > 0 && p.Base != live.ID && p.Base != "" {
+		base, ok := s.history.Find(p.Base)
+		if !ok || base.Compare(p) >= 0 {
+			return !ok
+		}
+		p = base
+	}
+	return false
+}
+
+func (s *syncer) noteRemoval(name, savedAs string) {
+	s.Logger.Warn("saved a file that the push removes, because a pruned push that this host has missed may have excluded it", "file", name, "saved_as", savedAs)
+}
+
 // keptBy returns the files that some of the pushes, newest first, have handed over to the hosts, and that no later
 // one contains or erases. The newest record lacks those if its pusher runs version 0.5, or has not seen the others.
 func keptBy(ctx context.Context, s *Store, pushes []plan.Push) (kept []string, _ error) {

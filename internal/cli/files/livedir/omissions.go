@@ -16,6 +16,8 @@ type Omissions struct {
 	Kept []string
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
+	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
+	OnRemove func(name, savedAs string)
 }
 
 // SetOmissions applies o to the candidates, switches and repairs of the tree o.ID, until the next call.
@@ -32,6 +34,11 @@ func (t *transition) erases(name string) bool {
 
 func (t *transition) excludes(name string) bool {
 	return t.omissions.ID == t.id && (t.omissions.Excluded.Match(name) || slices.Contains(t.omissions.Kept, name)) && !t.erases(name)
+}
+
+// mayExclude reports whether the switch removes a file that an unknown push may have handed over to the host.
+func (t *transition) mayExclude(name string) bool {
+	return t.omissions.ID == t.id && t.omissions.OnRemove != nil && t.pushed[name].Kind == absent && !t.erases(name)
 }
 
 // handsBack reports whether a push has taken an excluded file from the host, so that a rollback

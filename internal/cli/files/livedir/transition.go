@@ -245,6 +245,12 @@ func (t *transition) claim(name string) error {
 			return err
 		}
 		t.discarded(name, saved)
+	case found.isLeaf() && !same && t.mayExclude(name):
+		saved := path.Join(editedPath, cmp.Or(t.current(), "none"), name)
+		if err := t.save(t.dir, name, found, saved); err != nil {
+			return err
+		}
+		t.omissions.OnRemove(name, filepath.Join(t.location, saved))
 	}
 	if found.Kind != want.Kind && (found.Kind == regular || found.Kind == directory) {
 		t.ledger.noteRemoval(name, found)
