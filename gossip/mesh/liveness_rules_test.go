@@ -368,20 +368,6 @@ func TestSuspicionCrossesChainOfLinks(t *testing.T) {
 	})
 }
 
-// A member learns of a suspicion from a neighbor at once, and so does not depend on memberlist's queue.
-func TestNeighborForwardsSuspicion(t *testing.T) {
-	scenario(t, func(t *testing.T, c *cluster) {
-		nodes := c.startSettled(largeCluster, nil)
-		accused := nodes[1]
-		before := accused.Stats().Refutations
-		nodes[0].inject(suspectMessageType, suspectMessage{Incarnation: 1 << 31, Node: nameOf(1), From: nameOf(9)})
-		time.Sleep(5 * latency)
-		if accused.Stats().Refutations == before {
-			t.Error("the member has not refuted the suspicion")
-		}
-	})
-}
-
 // A starved member whose UDP is blocked can refute a suspicion only over its links.
 func TestStarvedMemberRefutesOverLinks(t *testing.T) {
 	scenario(t, func(t *testing.T, c *cluster) {

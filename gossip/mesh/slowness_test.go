@@ -154,7 +154,7 @@ func TestStarvedNeighborIsNotFlooded(t *testing.T) {
 		}
 		starved, healthy := -sentTo(5), -sentTo(15)
 		for i := 6; i < 15; i++ {
-			accuse(nameOf(i), 1<<31, nodes[0], nodes[i+1]) // a neighbor forwards it, even if both queues lose it
+			accuse(nameOf(i), 1<<31, nodes[0], nodes[1])
 			time.Sleep(time.Second)
 		}
 		starved, healthy = starved+sentTo(5), healthy+sentTo(15)

@@ -112,14 +112,6 @@ func (h swimHost) IgnoresProbe(name string) bool {
 	return h.local().IgnoresProbe(h.roster.failedDials(name))
 }
 
-func (h swimHost) SendToPeer(packet []byte, name string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if l := h.byName[name]; l != nil && l.Peer.Level >= protocol.Relays {
-		l.enqueue(framePacket, bytes.Clone(packet))
-	}
-}
-
 func (h swimHost) SendToAnyPeer(packet []byte, except string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -23,18 +23,17 @@ type accusation struct {
 	since       time.Time
 }
 
-// Note records a report against the given SWIM incarnation of a member, and reports whether it is the first.
-func (a *Accusations) Note(now time.Time, member uint64, incarnation uint32) (isNew bool) {
+// Note records a report against the given SWIM incarnation of a member.
+func (a *Accusations) Note(now time.Time, member uint64, incarnation uint32) {
 	a.latest = now
 	first, known := a.first[member]
 	if known && first.incarnation >= incarnation {
-		return false
+		return
 	}
 	if a.first == nil || !known && len(a.first) >= maxAccused {
 		a.first = make(map[uint64]accusation)
 	}
 	a.first[member] = accusation{incarnation, now}
-	return true
 }
 
 // NoteIsolation records that a member has reported the start or the end of its isolation. That is as

@@ -73,5 +73,5 @@ func (l Local) Floods(sinceAccusation time.Duration) bool {
 func (l Local) Spares(neighborLags bool) bool { return l.Large && !l.Starved && neighborLags }
 
 // PassesOn reports whether this node floods a new update that has arrived on a link, without
-// waiting for memberlist to send it again. memberlist's queue can lose the update.
+// waiting for memberlist to send it again.
 func (l Local) PassesOn() bool { return !l.Large }

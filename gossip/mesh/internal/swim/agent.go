@@ -1,8 +1,8 @@
 // Package swim runs the membership protocol, SWIM, on serf and memberlist.
 //
 // It is the only package that knows these libraries, and it relies on more than their APIs: it
-// reads, rewrites and injects memberlist's private packets (wire.go), and it matches log lines
-// (logger.go). library_test.go checks each such assumption against the real libraries, and a
+// reads, rewrites and injects memberlist's private packets (wire.go), it matches log lines (logger.go),
+// and it reaches into a private queue (queue.go). The tests check each such assumption against the real libraries, and a
 // node warns if it was built with other versions (versions.go).
 //
 // An [Agent] owns no socket and takes no decision about liveness. Its [Host] carries the
@@ -79,8 +79,6 @@ type Links interface {
 	Vouches(member Address) bool
 	// IgnoresProbe reports whether a missing ack from the named member would prove nothing.
 	IgnoresProbe(name string) bool
-	// SendToPeer sends a packet over the link to the named member, if there is one.
-	SendToPeer(packet []byte, name string)
 	// SendToAnyPeer sends a packet over one active link, but not to the named member.
 	SendToAnyPeer(packet []byte, except string)
 	// Flood sends an update over the links. The argument about names the member that the
@@ -146,7 +144,6 @@ type Agent struct {
 	flooded   *dedupFilter // the updates that flood has sent recently
 
 	meta             atomic.Pointer[[]byte] // this node's encoded tags
-	refutationUnsent atomic.Bool            // see awaitRefutation
 	admissionEpoch   atomic.Uint64          // see ForgetAdmissions
 	lastIndirectPing atomic.Uint32          // sequence number of the last probe that askOverLink handled
 
@@ -168,7 +165,7 @@ func New(cfg Config, host Host) *Agent {
 		pushPulls: admission.NewGate(MaxServedPushPulls, pushPullWait), received: newDedupFilter(), flooded: newDedupFilter(), passedOn: make(map[string]uint64),
 	}
 	a.accusations.RefutationPeriod = time.Duration(cfg.SuspicionMult) * cfg.ProbeInterval // the shortest suspicion timeout
-	a.log = &libraryLog{log: cfg.Logger, count: &a.Count, refuted: a.awaitRefutation, ackedOverTCP: func(name string) { host.Pinged(name, AckedOverTCP) }}
+	a.log = &libraryLog{log: cfg.Logger, count: &a.Count, ackedOverTCP: func(name string) { host.Pinged(name, AckedOverTCP) }}
 	return a
 }
 

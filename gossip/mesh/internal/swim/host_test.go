@@ -93,7 +93,6 @@ func (h *fakeHost) Vouches(a Address) (ok bool) {
 }
 
 func (h *fakeHost) IgnoresProbe(string) bool   { return h.Local().IgnoresProbe(0) }
-func (*fakeHost) SendToPeer([]byte, string)    {}
 func (*fakeHost) SendToAnyPeer([]byte, string) {}
 func (*fakeHost) Admit([]Node) error           { return nil }
 func (*fakeHost) Listed([]Node)                {}

@@ -15,7 +15,10 @@ import (
 	"github.com/meshkv/meshkv/internal/base/iomutex"
 )
 
-const broadcastTimeout = 1500 * time.Millisecond
+const (
+	broadcastTimeout = 1500 * time.Millisecond
+	maxPacketSize    = 1400
+)
 
 // serfAPI and memberlistAPI are the methods of the libraries that an instance calls. With the
 // concrete types, every package that imports a Mesh would compile memberlist's B-tree (golang/go#56718).
@@ -71,6 +74,9 @@ func (a *Agent) Start(ctx context.Context, addr netip.AddrPort, inc uint64, rejo
 		return fmt.Errorf("start the membership protocol: %w", err)
 	}
 	s.serfAPI, s.memberlist = created, created.Memberlist()
+	if !protectQueue(created.Memberlist()) {
+		a.cfg.Logger.Warn("this version of memberlist may lose membership updates, so a healthy member may briefly count as failed; select the tested version in go.mod")
+	}
 	a.advanceIncarnation(s.memberlist.LocalNode(), inc)
 	ctx, s.stopJoining = context.WithCancel(ctx)
 	s.calls.Go(func() { a.joinLoop(ctx, s) })
@@ -150,7 +156,7 @@ func serfConfig(a *Agent, addr netip.AddrPort) *serf.Config {
 	ml.BindPort, ml.AdvertisePort = int(addr.Port()), int(addr.Port())
 	ml.Logger, ml.LogOutput = lib, nil
 	ml.EnableCompression = false // compressing 8 MiB of member lists took 1 s of CPU time and 735 MiB of memory
-	ml.UDPBufferSize = 1400 - cfg.PacketOverhead
+	ml.UDPBufferSize = maxPacketSize - cfg.PacketOverhead
 	ml.TCPTimeout = 5 * time.Second
 	ml.ProbeInterval, ml.ProbeTimeout = cfg.ProbeInterval, cfg.ProbeTimeout
 	ml.SuspicionMult, ml.SuspicionMaxTimeoutMult = cfg.SuspicionMult, cfg.SuspicionMaxMult

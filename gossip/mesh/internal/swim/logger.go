@@ -26,7 +26,6 @@ const (
 type libraryLog struct {
 	log          *slog.Logger
 	count        *Counters
-	refuted      func()
 	ackedOverTCP func(name string)
 	quiet        atomic.Bool // set during shutdown to demote all lines to Debug
 
@@ -104,7 +103,6 @@ func (l *libraryLog) observe(msg string) {
 		l.count.Suspicions.Add(1)
 	case strings.HasPrefix(msg, refutation):
 		l.count.Refutations.Add(1)
-		l.refuted()
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 func TestLibraryLog(t *testing.T) {
 	var out bytes.Buffer
 	var count Counters
-	l := &libraryLog{log: slog.New(slog.NewTextHandler(&out, nil)), count: &count, refuted: func() {}}
+	l := &libraryLog{log: slog.New(slog.NewTextHandler(&out, nil)), count: &count}
 	lg := l.logger()
 	lg.Printf("[ERR] memberlist: something odd")
 	lg.Printf("[WARN] memberlist: Refuting a suspect message (from: x)")

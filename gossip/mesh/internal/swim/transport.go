@@ -33,7 +33,7 @@ func (a *Agent) HandlePacket(b []byte, from net.Addr, at time.Time) {
 		return
 	}
 	b = bytes.Clone(b)
-	a.handleAccusations(b, at)
+	a.demoteEarlyDeaths(b, at)
 	a.enqueue(&memberlist.Packet{Buf: b, From: from, Timestamp: at})
 }
 
@@ -84,7 +84,6 @@ func (a *Agent) send(b []byte, to Address) error {
 		return nil
 	}
 	if isUpdate(kind) || hasPiggyback(b) {
-		a.noteRefutation(b)
 		a.flood(b)
 	}
 	err := a.host.Send(b, to) // even a ping whose result is ignored carries membership updates

@@ -9,7 +9,7 @@ import (
 
 // SWIM assumes that every member reaches most others. A member that does not will suspect
 // healthy members, miss their refutations, and declare them dead. In this file, flood delivers
-// the suspicion and its refutation, and handleAccusations keeps the other members from
+// the suspicion and its refutation, and demoteEarlyDeaths keeps the other members from
 // believing a premature report.
 
 // flood sends the membership updates in packet b over the links, if the rules call for it.
@@ -48,9 +48,8 @@ func (a *Agent) HandleLinkPacket(b []byte, from net.Addr) {
 	}
 }
 
-// passOn floods packet b if it is a new alive or suspect message. memberlist would usually
-// pass the message on too. But its queue (as of version 0.7.0) reuses IDs, so a message can
-// overwrite an unsent one of the same size.
+// passOn floods packet b if it is a new alive or suspect message. memberlist would pass the
+// message on too, but only in its next round of gossip.
 func (a *Agent) passOn(b []byte) {
 	var update accusation
 	if b[0] != aliveType && b[0] != suspectType || !decode(b, &update) {
@@ -85,12 +84,9 @@ func (a *Agent) trackUpdates(name string, isMember bool) {
 	}
 }
 
-// handleAccusations records the accusations in packet b. It rewrites a report of a death to a
+// demoteEarlyDeaths records the accusations in packet b. It rewrites a report of a death to a
 // suspicion, in place, unless the member has had time to refute one.
-//
-// It also sends a new accusation to the member itself, if that is a neighbor. memberlist's queue can lose
-// the message at all neighbors at once, because their queues have the same contents.
-func (a *Agent) handleAccusations(b []byte, now time.Time) {
+func (a *Agent) demoteEarlyDeaths(b []byte, now time.Time) {
 	if isCorrupt(b) {
 		return
 	}
@@ -103,13 +99,10 @@ func (a *Agent) handleAccusations(b []byte, now time.Time) {
 		}
 		id := xxhash.Sum64String(report.Node)
 		a.mu.Lock()
-		isNew := a.accusations.Note(now, id, report.Incarnation)
+		defer a.mu.Unlock()
+		a.accusations.Note(now, id, report.Incarnation)
 		if message[0] == deadType && !a.accusations.BelievesDeath(now, id, report.Incarnation) {
 			message[0], changed = suspectType, true
-		}
-		a.mu.Unlock()
-		if isNew {
-			a.host.SendToPeer(message, report.Node)
 		}
 	})
 	if changed {

@@ -32,7 +32,7 @@ func TestEarlyDeathsAreDemoted(t *testing.T) {
 	} {
 		for _, checksum := range []bool{false, true} {
 			got := packetOf(checksum, "\x04news", report(c.kind, c.incarnation, c.from))
-			a.handleAccusations(got, epoch.Add(c.at))
+			a.demoteEarlyDeaths(got, epoch.Add(c.at))
 			if want := packetOf(checksum, "\x04news", report(c.want, c.incarnation, c.from)); !slices.Equal(got, want) {
 				t.Errorf("%s: got % x, want % x", c.name, got, want)
 			}
