@@ -251,7 +251,7 @@ lint: ## gofmt, the rules for new code, go vet, staticcheck, ruff, oxlint, actio
 	if [ -d examples/node/node_modules ]; then npm --prefix examples/node run --silent generate; else echo "SKIPPED: the OpenAPI generator is not installed"; fi
 	if command -v actionlint >/dev/null; then actionlint; else echo "SKIPPED: actionlint is not installed"; fi
 
-# One package at a time, because several packages write docs/limits.md.
+# One package at a time, because several packages write docs/reference/limits.md.
 reference: ## regenerates the commands, settings, metrics, routes and limits under docs/
 	MESH_UPDATE=1 go test -count 1 -p 1 -vet=off -run 'Reference$$' \
 		$$(grep -rl --include '*_test.go' --exclude-dir bin --exclude-dir node_modules '^func Test.*Reference(' . | sed 's|/[^/]*$$||' | sort -u)

@@ -86,7 +86,7 @@
 // [manual] has more examples, and a table for programs that come from memberlist or serf.
 //
 // [examples/agent]: https://github.com/meshkv/meshkv/tree/main/examples/agent
-// [manual]: https://github.com/meshkv/meshkv/blob/main/docs/go.md
+// [manual]: https://github.com/meshkv/meshkv/blob/main/docs/go/README.md
 package meshkv
 
 import (

@@ -5,7 +5,7 @@ import "github.com/meshkv/meshkv/internal/model/problem"
 // A Problem is a condition that needs an operator's attention. It has these fields:
 //
 //   - Code says what kind of problem it is, such as "disk_full". Codes are stable, and
-//     docs/troubleshooting.md lists them.
+//     docs/reference/warnings.md lists them.
 //   - Subject distinguishes problems with the same code. It is typically the name of a
 //     member or a keyspace, and may be empty.
 //   - Nodes lists the nodes concerned. If it is empty, that is the reporting node.

@@ -43,9 +43,9 @@ func fill(v reflect.Value) {
 	}
 }
 
-// TestStatusIsDocumented looks for every field of the status in docs/metrics.md.
+// TestStatusIsDocumented looks for every field of the status in docs/reference/metrics.md.
 func TestStatusIsDocumented(t *testing.T) {
-	page, err := os.ReadFile("../docs/metrics.md")
+	page, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func TestStatusIsDocumented(t *testing.T) {
 			for name, content := range v {
 				seen++
 				if !strings.Contains(section, "`"+name+"`") {
-					t.Errorf("the status of docs/metrics.md does not name %s", name)
+					t.Errorf("the status of docs/reference/metrics.md does not name %s", name)
 				}
 				look(content)
 			}

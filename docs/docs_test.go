@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/meshkv/meshkv/internal/testutil/gosource"
+	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
 // enterRoot runs a test in the repository root, because the paths that the pages mention are relative to it.
@@ -142,9 +143,30 @@ func TestPagesThatSourcesName(t *testing.T) {
 // TestPagesThatReleasesName keeps the pages that the messages and packaged files of released versions refer to.
 func TestPagesThatReleasesName(t *testing.T) {
 	enterRoot(t)
-	for _, page := range []string{"consul", "network", "operations", "redis", "troubleshooting", "types"} {
-		if _, err := os.Stat("docs/" + page + ".md"); err != nil {
-			t.Errorf("a released version names this page: %v", err)
+	for _, name := range []string{
+		"cli.md", "concepts.md#data-types", "concepts.md#glossary", "consul.md", "limits.md", "network.md", "openapi.yaml",
+		"operations.md", "redis.md", "runbooks.md", "troubleshooting.md#warnings", "types.md",
+	} {
+		page, anchor, _ := strings.Cut("docs/"+name, "#")
+		if headings := anchors(t, page); anchor != "" && !headings[anchor] {
+			t.Errorf("a released version names docs/%s, but the page has no such heading", name)
+		}
+	}
+}
+
+// TestGuideIsSelfContained checks that the index of the manual lists every page of the guide and the reference, and
+// that no task of the guide needs a design page.
+func TestGuideIsSelfContained(t *testing.T) {
+	enterRoot(t)
+	index := manual.Read(t, "docs/README.md")
+	for _, page := range pages(t) {
+		name, _ := strings.CutPrefix(filepath.ToSlash(page), "docs/")
+		inGuide := strings.HasPrefix(name, "guide/")
+		if (inGuide || strings.HasPrefix(name, "reference/")) && !strings.Contains(index, "]("+name+")") {
+			t.Errorf("docs/README.md does not list %s", name)
+		}
+		if inGuide && strings.Contains(manual.Read(t, page), "design/") {
+			t.Errorf("%s links to a design page", page)
 		}
 	}
 }
@@ -176,7 +198,7 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestGoPage checks that each Go block of docs/go.md is an excerpt of an example that is
+// TestGoPage checks that each Go block in docs/go is an excerpt of an example that is
 // compiled and run. Of a whole program, it compares the body of main.
 func TestGoPage(t *testing.T) {
 	enterRoot(t)
@@ -188,9 +210,13 @@ func TestGoPage(t *testing.T) {
 		return strings.ReplaceAll(string(text), "\t", "")
 	}
 	examples := read("node/example_test.go") + read("client/example_test.go")
-	blocks := strings.Split(read("docs/go.md"), "```go\n")[1:]
+	var guide string
+	for _, page := range files(t, func(path string) bool { return filepath.Dir(path) == filepath.Join("docs", "go") }) {
+		guide += read(page)
+	}
+	blocks := strings.Split(guide, "```go\n")[1:]
 	if len(blocks) == 0 {
-		t.Fatal("docs/go.md has no Go code")
+		t.Fatal("docs/go has no Go code")
 	}
 	for _, block := range blocks {
 		code, _, _ := strings.Cut(block, "```\n")
@@ -198,7 +224,7 @@ func TestGoPage(t *testing.T) {
 			code = strings.TrimSuffix(body, "}\n")
 		}
 		if !strings.Contains(examples, code) {
-			t.Errorf("this code of docs/go.md is in no example:\n%s", code)
+			t.Errorf("this code in docs/go is in no example:\n%s", code)
 		}
 	}
 }

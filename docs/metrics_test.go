@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/reference"
 )
 
-// TestMetricsReference generates the tables of docs/metrics.md from the declarations of the metrics. It reads the source,
+// TestMetricsReference generates the tables of docs/reference/metrics.md from the declarations of the metrics. It reads the source,
 // because no scrape has all metrics: many appear only with their first event. Package node compares the page with a scrape.
 func TestMetricsReference(t *testing.T) {
 	enterRoot(t)
@@ -40,7 +40,7 @@ func TestMetricsReference(t *testing.T) {
 	for _, table := range tables {
 		slices.SortFunc(rows[table.name], slices.Compare)
 		unique := slices.CompactFunc(rows[table.name], slices.Equal)
-		reference.Section(t, "metrics.md", "the metrics of "+table.name, reference.Table([]string{"metric", "kind", "meaning"}, unique))
+		reference.Section(t, "reference/metrics.md", "the metrics of "+table.name, reference.Table([]string{"metric", "kind", "meaning"}, unique))
 	}
 }
 

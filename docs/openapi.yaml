@@ -3,7 +3,7 @@ info:
   title: meshkv
   version: "1"
   summary: The HTTP API of every node.
-  description: Each operation has a curl example. docs/http.md, whose tables of requests are generated from this file, has the conventions and error codes.
+  description: Each operation has a curl example. docs/reference/http.md, whose tables of requests are generated from this file, has the conventions and error codes.
   license: {name: Apache-2.0, identifier: Apache-2.0}
 servers:
   - url: http://localhost:7951
@@ -130,7 +130,7 @@ paths:
       summary: List the recent changes to a key
       tags: [keys]
       description: >-
-        Returns [the history of the key](http.md#history-of-a-key): 100 events by default, and at most 1,000.
+        Returns [the history of the key](reference/http.md#history-of-a-key): 100 events by default, and at most 1,000.
       operationId: getHistory
       parameters:
         - $ref: "#/components/parameters/limit"
@@ -519,7 +519,7 @@ paths:
       summary: List lease sessions
       tags: [strong]
       description: >-
-        Returns `{"sessions","total"}`. `sessions` lists up to 100 sessions. Each has an `id`, and normally its `ttl`, its remaining time (`left`), its attached `keys` and [holder details](http.md#holder-details). If building the list takes more than a second, or the list reaches 1 MiB, the remaining sessions have only an `id`.
+        Returns `{"sessions","total"}`. `sessions` lists up to 100 sessions. Each has an `id`, and normally its `ttl`, its remaining time (`left`), its attached `keys` and [holder details](reference/http.md#holder-details). If building the list takes more than a second, or the list reaches 1 MiB, the remaining sessions have only an `id`.
       operationId: getSessions
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Sessions"}}}}
@@ -554,7 +554,7 @@ paths:
       summary: Acquire a lock
       tags: [strong]
       description: >-
-        Body: `{"session":"7","wait":"10s"}`. [Further fields](http.md#locks-and-elections) select other kinds of locks. Returns `{"token":7,"session","version"}`. `token` is the fencing token.
+        Body: `{"session":"7","wait":"10s"}`. [Further fields](reference/http.md#locks-and-elections) select other kinds of locks. Returns `{"token":7,"session","version"}`. `token` is the fencing token.
       operationId: postLock
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ClaimBody"}}}}
       responses:
@@ -567,7 +567,7 @@ paths:
       summary: List the holders and waiters of a lock
       tags: [strong]
       description: >-
-        Returns `{"name","holders","waiting"}`. Each element of `holders` has the fields `session`, `token`, `mode`, `value` and optionally `delayed`. `waiting` lists up to 100 waiters. Holders and waiters include [holder details](http.md#holder-details).
+        Returns `{"name","holders","waiting"}`. Each element of `holders` has the fields `session`, `token`, `mode`, `value` and optionally `delayed`. `waiting` lists up to 100 waiters. Holders and waiters include [holder details](reference/http.md#holder-details).
       operationId: getLock
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/LockInfo"}}}}
@@ -683,7 +683,7 @@ paths:
       summary: Run an atomic, conditional transaction
       tags: [strong]
       description: >-
-        The body is a [transaction](http.md#transactions). Returns `{"succeeded":bool,"results":[…],"version"}`.
+        The body is a [transaction](reference/http.md#transactions). Returns `{"succeeded":bool,"results":[…],"version"}`.
       operationId: postTxn
       parameters:
         - $ref: "#/components/parameters/requestId"
@@ -811,7 +811,7 @@ paths:
       summary: Read the settings of an eventual keyspace
       tags: [keyspaces]
       description: >-
-        Returns all [settings](http.md#settings-of-an-eventual-keyspace).
+        Returns all [settings](reference/http.md#settings-of-an-eventual-keyspace).
       operationId: getKeyspacesSettings
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/KeyspaceSettings"}}}}
@@ -840,7 +840,7 @@ paths:
       summary: Describe the replicas of a strong keyspace
       tags: [voters]
       description: >-
-        Returns the state of the keyspace's Raft group. Use `_system` as the keyspace name for the [placement table](concepts.md#glossary).
+        Returns the state of the keyspace's Raft group. Use `_system` as the keyspace name for the [placement table](reference/glossary.md).
       operationId: getKeyspacesStrong
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/StrongInfo"}}}}
@@ -918,7 +918,7 @@ paths:
       summary: Recover a strong keyspace from one replica after its quorum is lost
       tags: [voters]
       description: >-
-        Body: `{"survivor":"SERVER"}`. Restarts the Raft group from one replica after [its quorum is lost](runbooks.md#recover-from-a-lost-quorum), and returns `{"epoch","survivor","index","term"}`. Fails with `409 conflict` if a majority is alive.
+        Body: `{"survivor":"SERVER"}`. Restarts the Raft group from one replica after [its quorum is lost](guide/lost-quorum.md), and returns `{"epoch","survivor","index","term"}`. Fails with `409 conflict` if a majority is alive.
       operationId: postKeyspacesRecover
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/SurvivorBody"}}}}
       responses:
@@ -934,7 +934,7 @@ paths:
       summary: Recover every Raft group that has lost its quorum
       tags: [voters]
       description: >-
-        Body: `{"dry_run":true,"force":false,"floor":0}`. The [recovery](runbooks.md#recover-from-a-lost-quorum) starts without a confirmation. Returns `{"dry_run"?,"groups"}`. Check `done` in each group to see whether it was recovered. All fields of the request body are optional.
+        Body: `{"dry_run":true,"force":false,"floor":0}`. The [recovery](guide/lost-quorum.md) starts without a confirmation. Returns `{"dry_run"?,"groups"}`. Check `done` in each group to see whether it was recovered. All fields of the request body are optional.
       operationId: postRecover
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/RecoverOptions"}}}}
       responses:
@@ -1007,7 +1007,7 @@ paths:
       summary: Create a strong keyspace; join or leave an eventual one
       tags: [keyspaces]
       description: >-
-        Body: `{"mode":"strong","voters":3,"quota":2147483648}`. Creates the keyspace if it does not exist, and returns `{"name","mode"}`. Fails with `409 conflict` if it exists with other settings. `voters` is 1, 3 or 5, `quota` is in bytes, and `"own_log":true` gives the keyspace its own Raft log. These three fields are optional. <br>The body `{"join":true}` makes this node replicate the eventual keyspace, also after restarts. Returns `{"name","joined":true,"left":false}`. <br>The body `{"leave":true,"force":bool}` makes this node stop replicating the keyspace. The node transfers its data to another replica (the handoff), deletes its own replica, and returns `{"name","joined":false,"left":true}`. Fails with `503 unavailable` if no other replica acknowledged the data in time. `force` skips the handoff. <br>The body `{"allow_drops":"1m"}` lets anti-entropy delete any number of values at this node, for at most 1 h. This overrides the [mass deletion safeguard](concepts.md#how-it-works). Returns `{"name","allow_drops_seconds":60}`.
+        Body: `{"mode":"strong","voters":3,"quota":2147483648}`. Creates the keyspace if it does not exist, and returns `{"name","mode"}`. Fails with `409 conflict` if it exists with other settings. `voters` is 1, 3 or 5, `quota` is in bytes, and `"own_log":true` gives the keyspace its own Raft log. These three fields are optional. <br>The body `{"join":true}` makes this node replicate the eventual keyspace, also after restarts. Returns `{"name","joined":true,"left":false}`. <br>The body `{"leave":true,"force":bool}` makes this node stop replicating the keyspace. The node transfers its data to another replica (the handoff), deletes its own replica, and returns `{"name","joined":false,"left":true}`. Fails with `503 unavailable` if no other replica acknowledged the data in time. `force` skips the handoff. <br>The body `{"allow_drops":"1m"}` lets anti-entropy delete any number of values at this node, for at most 1 h. This overrides the [mass deletion safeguard](guide/concepts.md#how-it-works). Returns `{"name","allow_drops_seconds":60}`.
       operationId: postKeyspaces
       requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/KeyspaceBody"}}}}
       responses:
@@ -1020,7 +1020,7 @@ paths:
       summary: Remove a keyspace at every node
       tags: [keyspaces]
       description: >-
-        Returns `{"name","removed":true}`. An admin can [restore it](howto.md#restore-a-removed-keyspace) within its history period.
+        Returns `{"name","removed":true}`. An admin can [restore it](guide/get-data-back.md#restore-a-removed-keyspace) within its history period.
       operationId: deleteKeyspaces
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Removed"}}}}
@@ -1257,7 +1257,7 @@ paths:
       summary: Keep a key or a service for as long as the request is open
       tags: [services]
       description: >-
-        See [Holds](http.md#holds).
+        See [Holds](reference/http.md#holds).
       operationId: postHold
       parameters:
         - $ref: "#/components/parameters/acceptEvents"
@@ -1281,7 +1281,7 @@ paths:
       summary: List members
       tags: [members]
       description: >-
-        Returns an object with the list `members`. Each member has the fields `name`, `addr`, `status`, `zone`, `roles` and `inc` (its incarnation), and optionally `api_addr`, `rtt_ms`, `connection` and `via`. `connection` is `relay` for a member [behind NAT](operations.md#machines-behind-nat), and `gateway` for one that [reaches only some members](operations.md#networks-behind-a-gateway). `via` names the members that carry its traffic. `status` is `alive`, `suspect`, `failed` or `left`, as this node sees it. `last_seen` is when this node declared a failed member failed, unless that was before its own start.
+        Returns an object with the list `members`. Each member has the fields `name`, `addr`, `status`, `zone`, `roles` and `inc` (its incarnation), and optionally `api_addr`, `rtt_ms`, `connection` and `via`. `connection` is `relay` for a member [behind NAT](reference/deployments.md#machines-behind-nat), and `gateway` for one that [reaches only some members](reference/deployments.md#networks-behind-a-gateway). `via` names the members that carry its traffic. `status` is `alive`, `suspect`, `failed` or `left`, as this node sees it. `last_seen` is when this node declared a failed member failed, unless that was before its own start.
       operationId: getMembers
       parameters:
         - {name: member, in: query, description: Return this member's response instead of the target node's, schema: {type: string}}
@@ -1298,12 +1298,12 @@ paths:
       summary: Read the status of the node
       tags: [members]
       description: >-
-        Returns the node's [status](metrics.md#status), including its `problems`, each with a `code`, a `cause` and a `fix`.
+        Returns the node's [status](reference/metrics.md#status), including its `problems`, each with a `code`, a `cause` and a `fix`.
       operationId: getStatus
       parameters:
         - {name: member, in: query, description: Return this member's response instead of the target node's, schema: {type: string}}
       responses:
-        "200": {description: "The status: docs/metrics.md explains its fields", content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
+        "200": {description: "The status: docs/reference/metrics.md explains its fields", content: {application/json: {schema: {$ref: "#/components/schemas/Status"}}}}
         default: {$ref: "#/components/responses/Error"}
       x-codeSamples:
         - lang: Shell
@@ -1315,7 +1315,7 @@ paths:
       summary: Create a one-time sign-in code for the web UI
       tags: [sign-in]
       description: >-
-        Returns `{"code","valid"}`: a one-time code for a sign-in link to the [web UI](operations.md#web-ui), and how long the code is valid. The code is empty if no sign-in is required.
+        Returns `{"code","valid"}`: a one-time code for a sign-in link to the [web UI](guide/monitoring.md#web-ui), and how long the code is valid. The code is empty if no sign-in is required.
       operationId: postSignIn
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/SignInCode"}}}}
@@ -1385,7 +1385,7 @@ paths:
       summary: Mark a failed member as left
       tags: [members]
       description: >-
-        The change applies on all nodes. Returns `{"left":name}`. Fails with `400 bad_request` if the member is alive. It also frees the member's [container subnet](network.md#remove-a-host), if it has one, which needs a quorum.
+        The change applies on all nodes. Returns `{"left":name}`. Fails with `400 bad_request` if the member is alive. It also frees the member's [container subnet](network/operations.md#remove-a-host), if it has one, which needs a quorum.
       operationId: postMembersForceLeave
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/MemberLeft"}}}}
@@ -1401,7 +1401,7 @@ paths:
       summary: Revoke a node's certificate and remove it from the cluster
       tags: [clients]
       description: >-
-        [Revokes the node](security.md#revoke-a-node), and returns `{"revoked"}`. To rejoin, the node needs a join token that was created after the revocation. Unless you pass `?force=true`, the request fails with `404` for an unknown name, and with `409` if a strong keyspace would lose its quorum.
+        [Revokes the node](guide/security-incidents.md#revoke-a-node), and returns `{"revoked"}`. To rejoin, the node needs a join token that was created after the revocation. Unless you pass `?force=true`, the request fails with `404` for an unknown name, and with `409` if a strong keyspace would lose its quorum.
       operationId: postMembersRevoke
       parameters:
         - {name: force, in: query, description: "Revoke even an unknown name, or a voter that a quorum needs", schema: {type: boolean}}
@@ -1478,7 +1478,7 @@ paths:
       summary: Start a routine CA rotation
       tags: [clients]
       description: >-
-        A step of a [CA rotation](runbooks.md#rotate-the-ca). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
+        A step of a [CA rotation](guide/rotate-ca.md). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
       operationId: postAuthorityRenew
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Rotation"}}}}
@@ -1493,7 +1493,7 @@ paths:
       summary: Start a CA rotation after the theft of a server
       tags: [clients]
       description: >-
-        A step of a [CA rotation](runbooks.md#rotate-the-ca). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
+        A step of a [CA rotation](guide/rotate-ca.md). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
       operationId: postAuthorityReplace
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Rotation"}}}}
@@ -1508,7 +1508,7 @@ paths:
       summary: Finish a CA rotation, and stop trusting the previous CA
       tags: [clients]
       description: >-
-        A step of a [CA rotation](runbooks.md#rotate-the-ca). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
+        A step of a [CA rotation](guide/rotate-ca.md). Returns `{"done"}`, or `409 conflict` if some nodes are not ready.
       operationId: postAuthorityFinish
       responses:
         "200": {description: Success, content: {application/json: {schema: {$ref: "#/components/schemas/Rotation"}}}}
@@ -1534,7 +1534,7 @@ paths:
       summary: Readiness probe
       tags: [members]
       description: >-
-        Returns `200 ok` if the node is [ready](guarantees.md#readiness), or else `503 not ready`.
+        Returns `200 ok` if the node is [ready](reference/guarantees.md#readiness), or else `503 not ready`.
       operationId: getReadyz
       parameters:
         - $ref: "#/components/parameters/verbose"
@@ -1549,7 +1549,7 @@ paths:
       summary: Report whether the next server can be taken down
       tags: [members]
       description: >-
-        Returns `200 ok` if one more server [can be taken down](operations.md#check-that-a-server-can-be-stopped), otherwise `503` with one reason per line. It needs no access token, but only administrators see the reasons.
+        Returns `200 ok` if one more server [can be taken down](reference/servers.md#check-that-a-server-can-be-stopped), otherwise `503` with one reason per line. It needs no access token, but only administrators see the reasons.
       operationId: getSafeToStop
       responses:
         "200": {description: It is safe, content: {text/plain: {schema: {type: string}}}}
@@ -1563,7 +1563,7 @@ paths:
       summary: Prometheus metrics
       tags: [members]
       description: >-
-        See [metrics](metrics.md).
+        See [metrics](reference/metrics.md).
       operationId: getMetrics
       responses:
         "200": {description: A plain-text response, content: {text/plain: {schema: {type: string}}}}
@@ -1582,7 +1582,7 @@ components:
     pool: {name: pool, in: path, required: true, description: The pool, schema: {type: string}}
     server: {name: server, in: path, required: true, description: The name of a server, schema: {type: string}}
     durable: {name: durable, in: query, description: Wait until the write is on this node's disk, schema: {type: boolean}}
-    acks: {name: acks, in: query, description: "Wait until this many members have the write: `local`, `quorum`, `all` or a number. See [write concern](guarantees.md#write-concern)", schema: {type: string}}
+    acks: {name: acks, in: query, description: "Wait until this many members have the write: `local`, `quorum`, `all` or a number. See [write concern](reference/guarantees.md#write-concern)", schema: {type: string}}
     afterToken: {name: after, in: query, description: "First wait until the node has the writes that this consistency token covers. If you have none yet, pass an empty value. The response then has a consistency token that covers all writes that the node has seen", schema: {type: string}}
     seen: {name: seen, in: query, description: "First wait until the node has the writes that this consistency token covers. Lists use this name because they use `after` for pagination", schema: {type: string}}
     ttl: {name: ttl, in: query, description: "Expire the entry after this duration, such as `30s`. A strong keyspace rounds it up to milliseconds. In a set or map, it applies only to the elements or fields that the request adds", schema: {type: string}}
@@ -1592,7 +1592,7 @@ components:
     ifAbsent: {name: if-absent, in: query, description: Write only if the key does not exist (strong keyspaces), schema: {type: boolean}}
     guard: {name: guard, in: query, description: "`TOKEN:LOCK`. Write only if the lock is held with this fencing token; otherwise fail with `409 not_held` (strong keyspaces)", schema: {type: string}}
     boundTo: {name: session, in: query, description: Delete the key when this lease session expires or is revoked (strong keyspaces), schema: {type: string}}
-    requestId: {name: request-id, in: query, description: "A unique ID of 1 to 64 bytes, which [makes the request safe to retry](http.md#request-ids) (strong keyspaces)", schema: {type: string}}
+    requestId: {name: request-id, in: query, description: "A unique ID of 1 to 64 bytes, which [makes the request safe to retry](reference/http.md#request-ids) (strong keyspaces)", schema: {type: string}}
     siblings: {name: siblings, in: query, description: "Include the key's siblings. In a list, this costs one more read per key. The siblings' values are returned even without `values`, and may be newer than the consistency token that the list returns", schema: {type: boolean}}
     conflicts: {name: conflicts, in: query, description: "List only the keys that have concurrently written values, with their `siblings` (eventual keyspaces)", schema: {type: boolean}}
     consistency: {name: consistency, in: query, description: "`local` reads this node's replica, and may return stale data. A node without a replica forwards the read to a node that has one. `linearizable` requires a strong keyspace, and is the default there", schema: {type: string}}
@@ -1629,7 +1629,7 @@ components:
     timeout: {name: timeout, in: query, description: "The request timeout, such as 5s", schema: {type: string}}
   responses:
     Error:
-      description: "An error: docs/http.md lists the codes"
+      description: "An error: docs/reference/http.md lists the codes"
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
   # "make reference" generates the rest of this file from the Go types of the same names.
   schemas:

@@ -13,7 +13,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/reference"
 )
 
-// An openAPI holds the parts of docs/openapi.yaml that docs/http.md shows.
+// An openAPI holds the parts of docs/openapi.yaml that docs/reference/http.md shows.
 type openAPI struct {
 	Paths      map[string]struct{ Get, Head, Put, Post, Delete *operation }
 	Components struct{ Parameters map[string]parameter }
@@ -30,7 +30,7 @@ type parameter struct {
 	Name, In, Description string
 }
 
-// TestRoutesReference generates the requests and parameters of docs/http.md from docs/openapi.yaml, one section per tag.
+// TestRoutesReference generates the requests and parameters of docs/reference/http.md from docs/openapi.yaml, one section per tag.
 // A parameter that several sections use is described once, in a section of its own.
 // Package api compares that file with the routing table.
 func TestRoutesReference(t *testing.T) {
@@ -52,7 +52,7 @@ func TestRoutesReference(t *testing.T) {
 			}
 			request := []string{"GET", "HEAD", "PUT", "POST", "DELETE"}[i] + " " + route
 			if len(op.Tags) != 1 {
-				t.Fatalf("docs/openapi.yaml: %s needs one tag, which selects its section of docs/http.md", request)
+				t.Fatalf("docs/openapi.yaml: %s needs one tag, which selects its section of docs/reference/http.md", request)
 			}
 			tag := op.Tags[0]
 			var names []string
@@ -78,7 +78,8 @@ func TestRoutesReference(t *testing.T) {
 		}
 	}
 	write := func(source, text string) {
-		reference.Section(t, "http.md", "openapi.yaml, "+source, strings.ReplaceAll(text, "](http.md#", "](#"))
+		links := strings.NewReplacer("](reference/http.md#", "](#", "](reference/", "](", "](#", "](#", "](", "](../") // those of the file are relative to docs/
+		reference.Section(t, "reference/http.md", "openapi.yaml, "+source, links.Replace(text))
 	}
 	head := []string{"parameter", "meaning"}
 	var shared [][]string

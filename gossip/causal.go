@@ -414,7 +414,7 @@ func (r *Replicator) BufferedCells() int { return len(r.causal.buffered.index) }
 
 // AwaitsDependencies reports whether a linked peer may still send writes that buffered
 // cells depend on. Peers without a link are not considered. See
-// docs/design/corner-cases.md for how that limits the guarantee.
+// docs/reference/corner-cases.md for how that limits the guarantee.
 func (r *Replicator) AwaitsDependencies() bool {
 	return len(r.causal.buffered.index) > 0 && slices.ContainsFunc(r.sortedLinks, func(l *link) bool {
 		return !l.summaries.Heard() || l.summaries.Unequal() > 0 || l.rounds.Needs() || l.round != nil

@@ -54,7 +54,7 @@ func gatherOwn(t *testing.T, n *Node) []*dto.MetricFamily {
 	return slices.DeleteFunc(families, func(f *dto.MetricFamily) bool { return !strings.HasPrefix(f.GetName(), "meshkv_") })
 }
 
-// checkMetrics checks that metrics follow the Prometheus conventions, and that docs/metrics.md, which is generated from their
+// checkMetrics checks that metrics follow the Prometheus conventions, and that docs/reference/metrics.md, which is generated from their
 // declarations, has their actual labels and kinds.
 func checkMetrics(t *testing.T, families []*dto.MetricFamily) {
 	t.Helper()
@@ -62,7 +62,7 @@ func checkMetrics(t *testing.T, families []*dto.MetricFamily) {
 	if err != nil || len(problems) > 0 {
 		t.Error(problems, err)
 	}
-	page := string(must(os.ReadFile("../docs/metrics.md")))
+	page := string(must(os.ReadFile("../docs/reference/metrics.md")))
 	for _, f := range families {
 		var labels []string
 		for _, l := range f.GetMetric()[0].GetLabel() {
@@ -70,7 +70,7 @@ func checkMetrics(t *testing.T, families []*dto.MetricFamily) {
 		}
 		series := strings.TrimSuffix(f.GetName()+"{"+strings.Join(labels, ",")+"}", "{}")
 		if row := "| `" + series + "` | " + strings.ToLower(f.GetType().String()) + " |"; !strings.Contains(page, row) {
-			t.Errorf("docs/metrics.md has no row %s; run 'make reference'", row)
+			t.Errorf("docs/reference/metrics.md has no row %s; run 'make reference'", row)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/meshkv/meshkv/trust"
 )
 
-// A node that moves to another cluster, as docs/security.md describes, brings along the
+// A node that moves to another cluster, as docs/reference/identity.md describes, brings along the
 // directory records of its former servers. These must not outvote the cluster's servers.
 func TestMovedNodeDoesNotFenceItsNewCluster(t *testing.T) {
 	t.Parallel()

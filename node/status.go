@@ -20,7 +20,7 @@ import (
 // is created later does not affect readiness, because another member serves its reads until
 // its data has arrived. A server that has lost its Raft state is not ready until it votes
 // again. Nor is a node that has had to pause replication, because its disk is full or hung.
-// A node that is stopping is never ready. See docs/guarantees.md.
+// A node that is stopping is never ready. See docs/reference/guarantees.md.
 func (n *Node) NotReady() []string { return n.status.NotReady() }
 
 // Warnings returns the conditions that need an operator's attention, each with a suggested

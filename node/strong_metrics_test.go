@@ -7,7 +7,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
-// A server exports metrics of its Raft groups, under names that docs/metrics.md lists.
+// A server exports metrics of its Raft groups, under names that docs/reference/metrics.md lists.
 func TestRaftGroupsAreMeasured(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, network *testnet.Network) {

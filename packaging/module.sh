@@ -57,9 +57,9 @@ if [ "${1:-}" = valkeyrie ]; then
 fi
 
 # The commands come from the manual.
-install=$(grep -m1 '^go install ' docs/install.md)
+install=$(grep -m1 '^go install ' docs/guide/install.md)
 grep -qxF "$install" README.md
-get=$(grep -m1 '^go get ' docs/go.md)
+get=$(grep -m1 '^go get ' docs/go/README.md)
 reported=$(git show HEAD:node/VERSION)+${version##*-}
 cd "$work"
 GOBIN=$work sh -c "$install"

@@ -16,11 +16,11 @@ const terms = [
 const manual = 'https://github.com/meshkv/meshkv/blob/main/'
 
 const pages = [
-  ['README.md', 'Overview, and a list of all pages'],
-  ['docs/concepts.md#glossary', 'Glossary'],
-  ['docs/troubleshooting.md#warnings', 'Warnings and their fixes'],
-  ['docs/runbooks.md', 'Runbooks'],
-  ['docs/cli.md', 'Commands'],
+  ['README.md', 'Overview'],
+  ['docs/reference/glossary.md', 'Glossary'],
+  ['docs/reference/warnings.md', 'Warnings and their fixes'],
+  ['docs/README.md', 'The manual, by task'],
+  ['docs/reference/cli.md', 'Commands'],
 ]
 
 const shortcuts = [['1 to 7', 'Switch views'], ['/', 'Focus the filter'], ['↑ ↓', 'Move through the keys'], ['Escape', 'Close the open key']]

@@ -1,4 +1,4 @@
-// The types of the web UI, which are not served. Most are parts of the HTTP API's responses; see docs/http.md and docs/metrics.md.
+// The types of the web UI, which are not served. Most are parts of the HTTP API's responses; see docs/reference/http.md and docs/reference/metrics.md.
 
 interface Member { name: string; addr: string; api_addr?: string; status: 'alive' | 'suspect' | 'failed' | 'left'; zone: string; roles: string[]; rtt_ms?: number; connection?: 'relay' | 'gateway'; via?: string[]; stopped?: boolean; last_seen?: string }
 interface Link { peer: string; rtt_ms: number; sent_bytes: number; recv_bytes: number; queued: number }

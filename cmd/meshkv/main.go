@@ -1,5 +1,5 @@
 // Command meshkv runs meshkv nodes and is their command-line client. The commands, their
-// output and their exit codes are described in docs/cli.md.
+// output and their exit codes are described in docs/reference/cli.md.
 package main
 
 import (

@@ -12,7 +12,7 @@ import (
 )
 
 // knownDifferences lists how meshkv's answers may differ from Consul's. Each subject is a row of
-// "Differences from Consul" in docs/consul.md, or of the table in docs/design/consul.md. The
+// "Differences from Consul" in docs/reference/consul.md, or of the table in docs/design/consul.md. The
 // function remove edits the two answers so that the difference disappears.
 var knownDifferences = []struct {
 	subject string

@@ -177,7 +177,7 @@ func TestDifferential(t *testing.T) {
 }
 
 func TestDifferencesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../docs/consul.md")
+	page, err := os.ReadFile("../../docs/reference/consul.md")
 	check(t, err)
 	_, section, _ := strings.Cut(string(page), "## Differences from Consul")
 	details, err := os.ReadFile("../../docs/design/consul.md")
@@ -186,7 +186,7 @@ func TestDifferencesAreDocumented(t *testing.T) {
 	section += smaller
 	for _, d := range knownDifferences {
 		if !slices.ContainsFunc(strings.Split(section, "\n"), func(row string) bool { return strings.HasPrefix(row, "| "+d.subject+" |") }) {
-			t.Errorf("neither docs/consul.md nor docs/design/consul.md has a row for the difference %q", d.subject)
+			t.Errorf("neither docs/reference/consul.md nor docs/design/consul.md has a row for the difference %q", d.subject)
 		}
 	}
 }

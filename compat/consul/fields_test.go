@@ -23,7 +23,7 @@ var fieldValues = object{
 	"Check": object{"TTL": "1h"}, "Checks": []object{{"TTL": "1h"}}, "Connect": object{"Native": true}, "Proxy": object{"LocalServicePort": 1},
 }
 
-// unsupportedFields belong to the features that docs/consul.md lists as not supported.
+// unsupportedFields belong to the features that docs/reference/consul.md lists as not supported.
 var unsupportedFields = []string{"Kind", "Proxy", "Connect", "Args", "DockerContainerID", "UDP", "H2PING", "AliasNode", "AliasService"}
 
 // TestEveryFieldOfRegistrations sets each field of the Go client's types by itself.

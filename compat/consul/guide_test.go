@@ -10,9 +10,10 @@ import (
 	"testing"
 
 	"github.com/meshkv/meshkv/compat/internal/suite"
+	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
-// A guide runs the examples of docs/discovery.md in a working directory of its own.
+// A guide runs the examples of the pages on service discovery in a working directory of its own.
 type guide struct {
 	t      *testing.T
 	dir    string
@@ -27,7 +28,7 @@ func (g *guide) block(contains string) string {
 			return block
 		}
 	}
-	g.t.Fatalf("docs/discovery.md has no example with %s", contains)
+	g.t.Fatalf("the pages have no example with %s", contains)
 	return ""
 }
 
@@ -67,10 +68,9 @@ func TestGuide(t *testing.T) {
 	needsLong(t)
 	suite.Needs(t, "curl", "jq", "dig", "python3", "traefik", "prometheus")
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/discovery.md")
-	check(t, err)
+	page := manual.Read(t, "../../docs/guide/services.md") + manual.Read(t, "../../docs/guide/load-balancers.md") + manual.Read(t, "../../docs/reference/discovery.md")
 	g := &guide{t: t, dir: t.TempDir()}
-	for i, part := range strings.Split(string(page), "\n```") {
+	for i, part := range strings.Split(page, "\n```") {
 		if _, block, _ := strings.Cut(part, "\n"); i%2 == 1 {
 			g.blocks = append(g.blocks, block+"\n")
 		}
@@ -78,11 +78,12 @@ func TestGuide(t *testing.T) {
 
 	g.start("meshkv agent")
 	g.start("http.server")
-	g.expect(g.block("service/register"), "")
+	g.console("meshkv service register")
 	g.console("$ dig")
-	g.expect(g.block("enable=true&reason"), "")
+	g.expect("exec >/dev/null; "+g.block("maintenance web on"), "")
 	g.expect("dig +short @127.0.0.1 -p 8600 web.service.consul", "")
-	g.expect(g.block("enable=false"), "")
+	g.expect("exec >/dev/null; "+g.block("maintenance web off"), "")
+	g.expect(g.block("service/register"), "") // the same instance, through Consul's API
 	g.console("health/service")
 
 	writeFile(t, g.dir, "prometheus.yml", g.block("scrape_configs"))

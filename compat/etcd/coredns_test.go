@@ -13,11 +13,11 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
-// TestCoreDNS runs the CoreDNS service discovery example in docs/etcd.md.
+// TestCoreDNS runs the CoreDNS service discovery example in docs/etcd/README.md.
 func TestCoreDNS(t *testing.T) {
 	suite.Needs(t, "coredns", "dig")
 	needsIsolation(t)
-	corefile, puts, digs := example(t, "etcd.md", "etcd mesh.local"), example(t, "etcd.md", "put etcd//dns"), example(t, "etcd.md", "dig +short")
+	corefile, puts, digs := example(t, "etcd/README.md", "etcd mesh.local"), example(t, "etcd/README.md", "put etcd//dns"), example(t, "etcd/README.md", "dig +short")
 	onBoth(t, func(t *testing.T, c *cluster) {
 		proxy(t, "127.0.0.1:2379", c.endpoints[0])
 		dir := t.TempDir()

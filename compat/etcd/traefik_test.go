@@ -13,12 +13,12 @@ import (
 	"github.com/meshkv/meshkv/compat/internal/suite"
 )
 
-// TestTraefik runs the Traefik routing example in docs/etcd.md, with both the
+// TestTraefik runs the Traefik routing example in docs/etcd/README.md, with both the
 // etcd and the Redis provider.
 func TestTraefik(t *testing.T) {
 	suite.Needs(t, "traefik", "redis-server", "redis-cli")
 	needsIsolation(t)
-	startCmd, puts := example(t, "etcd.md", "traefik --"), example(t, "etcd.md", "put etcd/traefik")
+	startCmd, puts := example(t, "etcd/README.md", "traefik --"), example(t, "etcd/README.md", "put etcd/traefik")
 	for addr, name := range map[string]string{"127.0.0.1:8080": "the first", "127.0.0.1:8081": "the second"} {
 		ln, err := net.Listen("tcp", addr)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/agents"
 )
 
-// metricsWorkaround is the line that docs/go.md recommends. Version 0.7.0 of go-metrics, which
+// metricsWorkaround is the line that docs/go/build.md recommends. Version 0.7.0 of go-metrics, which
 // memberlist requires, is 0.6.1 without the package compat, which other libraries still import.
 const metricsWorkaround = "replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1"
 

@@ -94,8 +94,13 @@ func (ns *namespace) await(script string) {
 	}))
 }
 
+// block returns a code block of the manual: the installation, followed by the operations.
 func (ns *namespace) block(i int) string {
-	return manual.Blocks(ns.t, filepath.Join(ns.node.checkout, "docs/install.md"), "Kubernetes")[i]
+	blocks := manual.Blocks(ns.t, filepath.Join(ns.node.checkout, "docs/guide/kubernetes.md"), "")
+	for _, heading := range []string{"Back up, restore and debug", "Rotate the CA", "Change the number of servers"} {
+		blocks = append(blocks, manual.Blocks(ns.t, filepath.Join(ns.node.checkout, "docs/reference/kubernetes.md"), heading)...)
+	}
+	return blocks[i]
 }
 
 // awaitPods waits until the release has this many pods, all of them ready and up to date.

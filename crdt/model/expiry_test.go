@@ -10,7 +10,7 @@ import (
 
 // merged returns the key after concurrent commands, which all started from the state
 // old and are given in timestamp order. It is the table of conflict rules in
-// docs/guarantees.md. With one command, it is the behavior of a single Redis server.
+// docs/reference/guarantees.md. With one command, it is the behavior of a single Redis server.
 func merged(old keyView, commands ...command) keyView {
 	v := old
 	var deadlines []int64

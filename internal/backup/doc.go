@@ -17,7 +17,7 @@
 //	2  keyspace  JSON: name, mode and settings. Changes, pools and an end follow
 //	3  changes   msgpack array, sorted by key. Each change is an array of verb, key, path, value, n,
 //	             bound, to, ttl, ephemeral and, optionally, the expiry in Unix nanoseconds. Verbs are
-//	             numbered from 1, in the order of docs/http.md for /v1/update. A strong keyspace
+//	             numbered from 1, in the order of docs/reference/http.md for /v1/update. A strong keyspace
 //	             has only puts, whose n and bound are the key's flags and lock index
 //	4  end       JSON: the number of keys and changes in the keyspace
 //	5  last      JSON: the totals. Without this frame the file is truncated

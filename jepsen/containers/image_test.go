@@ -33,7 +33,7 @@ func (h *host) inCheckout(script string) string {
 }
 
 func installBlock(t *testing.T, heading string) string {
-	return manual.Blocks(t, "../../docs/install.md", heading)[0]
+	return manual.Blocks(t, "../../docs/guide/docker.md", heading)[0]
 }
 
 func (h *host) awaitHealth(container, want string) {

@@ -154,7 +154,7 @@ const (
 func TestGuideProxies(t *testing.T) {
 	needPrograms(t, "nginx", "traefik")
 	t.Parallel()
-	recipes := manual.Blocks(t, "../../docs/network.md", "Put a proxy in front")
+	recipes := manual.Blocks(t, "../../docs/network/proxy.md", "")
 	for _, runtime := range []string{containernet.Docker, containernet.Podman} {
 		t.Run(runtime, func(t *testing.T) {
 			front, back := newPair(t, runtime, runtime)

@@ -111,7 +111,7 @@ func TestReadmeConfiguration(t *testing.T) {
 	writeSite("misspelled on;")
 	must(t, one.fails(1, "unknown directive", "meshkv", "files", "push", "/run/site", "deploy/site"))
 	if got := two.run("cat", "/etc/nginx/conf.d/site.conf"); got != site {
-		t.Errorf("after a failed reload, host-2 has %q, want the previous file", got)
+		t.Errorf("after a failed check, host-2 has %q, want the previous file", got)
 	}
 }
 

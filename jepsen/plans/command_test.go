@@ -10,7 +10,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/clitest"
 )
 
-// The exit codes that the operator acts on, as docs/cli.md lists them.
+// The exit codes that the operator acts on, as docs/reference/cli.md lists them.
 const (
 	codeOK          = 0
 	codeError       = 1

@@ -14,7 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
-// A migration follows docs/from-consul.md.
+// A migration follows docs/guide/from-consul.md.
 type migration struct {
 	*consulFleet
 	t              *testing.T
@@ -22,7 +22,7 @@ type migration struct {
 	consul, meshkv *watcher
 }
 
-func (m *migration) section(heading string) []string { return blocks(m.t, "from-consul.md", heading) }
+func (m *migration) section(heading string) []string { return blocks(m.t, "guide/from-consul.md", heading) }
 
 // runOn runs a block of the guide on the hosts, one after another.
 func (m *migration) runOn(block string, hosts ...*host) {

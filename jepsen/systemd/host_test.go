@@ -254,5 +254,5 @@ func (h *host) await(script, want string) {
 // install installs the package of the working tree, as the manual says.
 func (h *host) install() string {
 	h.t.Helper()
-	return h.run(blocks(h.t, "install.md", "Packages")[1])
+	return h.run(blocks(h.t, "guide/install.md", "Packages")[1])
 }

@@ -72,7 +72,7 @@ func probe() error {
 // buildScript builds the binary, and the packages of the working tree and of a release, with the commands of the manual. Its
 // arguments are the output directory, the release's commit, and whether to build the working tree for all platforms.
 const buildScript = `
-goreleaser=$(grep -m1 '^goreleaser ' docs/install.md)
+goreleaser=$(grep -m1 '^goreleaser ' docs/guide/install.md)
 build() { # OUTPUT ALL-PLATFORMS [FLAG]
 	narrow="s/^    goos: .*/    goos: [linux]/; s/^    goarch: .*/    goarch: [amd64]/; s/formats: .tar.gz./formats: [none]/"
 	[ "$2" = false ] || narrow=
@@ -81,7 +81,7 @@ build() { # OUTPUT ALL-PLATFORMS [FLAG]
 }
 build "$1" "$3"
 cp -r packaging "$1"
-sh -c "$(grep -m1 '^make build' docs/install.md)" >&2
+sh -c "$(grep -m1 '^make build' docs/guide/install.md)" >&2
 install -D bin/meshkv "$1/bin/meshkv"
 git clone --quiet --shared --no-checkout --no-tags . "$1/released"
 cp -r dist-docs "$1/released" # saves a compilation

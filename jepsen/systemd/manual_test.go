@@ -16,20 +16,20 @@ func TestTutorial(t *testing.T) {
 	for _, h := range s.hosts {
 		h.install()
 	}
-	newReader(s).follow(manual.AllSteps(t, manual.Read(t, checkout+"/docs/tutorial.md")))
+	newReader(s).follow(manual.AllSteps(t, manual.Read(t, checkout+"/docs/guide/tutorial.md")))
 }
 
 // installBinary installs the result of "make build", as the manual says.
 func (h *host) installBinary() {
 	h.t.Helper()
-	h.expect(blocks(h.t, "install.md", "")[1], sourceVersion(h.t))
+	h.expect(blocks(h.t, "guide/install.md", "")[1], sourceVersion(h.t))
 }
 
 func TestDevelopmentNode(t *testing.T) {
 	s := newSite(t, 1)
 	s.hosts[0].installBinary()
 	r := newReader(s)
-	for _, block := range blocks(t, "install.md", "A development node") {
+	for _, block := range blocks(t, "guide/install.md", "A development node") {
 		r.follow(manual.Steps(t, block))
 	}
 }
@@ -37,7 +37,7 @@ func TestDevelopmentNode(t *testing.T) {
 func TestServiceWithoutPackage(t *testing.T) {
 	h := newSite(t, 1).hosts[0]
 	h.installBinary()
-	h.run(blocks(t, "install.md", "The systemd service")[0])
+	h.run(blocks(t, "reference/installation.md", "The systemd service")[0])
 	h.expect("bash -c 'source <(meshkv completion bash); complete -p meshkv'", "^complete .* meshkv$")
 	// Root can also start the agent by hand first. The service then takes over its files.
 	h.run("meshkv agent --init & meshkv wait; meshkv put demo/a 1; kill $!; wait $!")
@@ -52,7 +52,7 @@ func TestWithoutSystemd(t *testing.T) {
 	h := newSite(t, 1).hosts[0]
 	h.installBinary()
 	h.run("rm -r /usr/bin/systemctl /run/systemd/system")
-	h.run(blocks(t, "install.md", "Without systemd")[0])
+	h.run(blocks(t, "reference/installation.md", "Without systemd")[0])
 	h.expect("meshkv init", "meshkv agent --config /etc/meshkv.toml")
 	h.run("meshkv agent --config /etc/meshkv.toml & meshkv wait; meshkv put demo/a 1; kill $!; wait $!")
 	h.expect("find /var/lib/meshkv ! -user meshkv", "^$")
@@ -62,8 +62,8 @@ func TestWithoutSystemd(t *testing.T) {
 // waited for another host would time out.
 func TestUnattendedInstallation(t *testing.T) {
 	s := newSite(t, 5)
-	recipe := blocks(t, "install.md", "Unattended installation")
-	createCA, onServer, onAgent, wait := "mkdir -p /root/admin; cd /root/admin; "+recipe[0], recipe[1], recipe[2], recipe[3]
+	recipe := blocks(t, "guide/unattended.md", "")
+	createCA, onServer, onAgent, wait := "mkdir -p /srv/admin; cd /srv/admin; "+recipe[0], recipe[1], recipe[2], recipe[3]
 	for _, h := range s.hosts {
 		h.install()
 	}
@@ -74,7 +74,7 @@ func TestUnattendedInstallation(t *testing.T) {
 		if h == early || h == late {
 			file, script = "join-token", onAgent
 		}
-		h.run(fmt.Sprintf("cd; mkdir -p ca; cat >ca/%s <<END\n%s\nEND\n%s", file, admin.run("cat /root/admin/ca/"+file), script))
+		h.run(fmt.Sprintf("cd; mkdir -p ca; cat >ca/%s <<END\n%s\nEND\n%s", file, admin.run("cat /srv/admin/ca/"+file), script))
 	}
 
 	setUp(early)

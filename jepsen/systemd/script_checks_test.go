@@ -17,7 +17,7 @@ meshkv init`)
 	for _, name := range names {
 		h.await("meshkv service ls "+name+" -o json", "/usr/share/meshkv/script-checks.conf")
 	}
-	section := blocks(t, "consul.md", "Service files")
+	section := blocks(t, "reference/consul.md", "Service files")
 	h.run(section[len(section)-1]) // installs the drop-in
 	for _, name := range names {
 		h.await("meshkv service ls "+name+" -o json", `"type": ?"script",\s*"status": ?"passing"`)

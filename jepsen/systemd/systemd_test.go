@@ -23,7 +23,7 @@ func newCluster(t *testing.T) *site {
 	for _, h := range s.hosts {
 		h.install()
 	}
-	s.follow(blocks(t, "install.md", "Start the service")[0])
+	s.follow(blocks(t, "guide/install.md", "Start the service")[0])
 	s.createKeyspaces()
 	return s
 }
@@ -56,7 +56,7 @@ func (s *site) expectWhole(value string) {
 func TestRebootAndPowerLoss(t *testing.T) {
 	s := newCluster(t)
 	s.hosts[1].expect("! setpriv --reuid nobody meshkv put config/a b", "denied")
-	s.follow(blocks(t, "install.md", "Start the service")[0]) // as configuration management would repeat it
+	s.follow(blocks(t, "guide/install.md", "Start the service")[0]) // as configuration management would repeat it
 	s.write("one")
 
 	// A reboot, after which the address is late.
@@ -175,7 +175,7 @@ func TestRetiredServer(t *testing.T) {
 	replacement.expect("meshkv get locks/host-3", "^one$")
 
 	old.run("apt-get remove --yes meshkv; test -d /var/lib/meshkv/security; test -e /etc/meshkv.toml")
-	old.expect(blocks(t, "install.md", "Uninstall")[0], "force-leave")
+	old.expect(blocks(t, "guide/install.md", "Uninstall")[0], "force-leave")
 	old.expect("find /etc /usr /var/lib -name '*meshkv*' ! -path /etc/default/meshkv-net -o -user meshkv", "^/var/lib/meshkv-backup$")
 	old.expect("stat -c %U /var/lib/meshkv-backup/*.backup", "^root$")
 	if left := old.run(network); strings.Contains(strings.ToLower(left), "meshkv") {
@@ -192,7 +192,7 @@ func TestOneHost(t *testing.T) {
 	h.expect("dpkg-query --show --showformat '${Version}' meshkv", "^"+sourceVersion(t)+`~\d{10}\b`)
 	h.run("dpkg --compare-versions $(dpkg-deb --field dist/*amd64.deb Version) gt 0.5.0") // a package from a tag
 	h.run("cd /usr/share; ls doc/meshkv/copyright meshkv/monitoring/alerts.yaml meshkv/monitoring/dashboard.json man/man1/meshkv-agent.1.gz")
-	h.run("cd /usr/share/doc/meshkv; ls README.md docs/cli.md docs/images/architecture.svg && meshkv --help | grep -x \"Manual: $PWD/README.md\"")
+	h.run("cd /usr/share/doc/meshkv; ls README.md docs/reference/cli.md docs/images/architecture.svg && meshkv --help | grep -x \"Manual: $PWD/README.md\"")
 	h.expect("cmp packaging/meshkv.toml /etc/meshkv.toml; stat -c '%U:%G %a' /etc/meshkv.toml", "^root:meshkv 640$")
 	h.expect("systemd-analyze verify --man=no /usr/lib/systemd/system/meshkv*", "^$")
 

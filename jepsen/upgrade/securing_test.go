@@ -22,7 +22,7 @@ import (
 )
 
 // An open cluster is secured in two rolling restarts, with the commands of
-// docs/security.md. The first restart also upgrades a released cluster. No
+// docs/reference/security.md. The first restart also upgrades a released cluster. No
 // operation fails for clients that know two nodes, and no acknowledged write is lost.
 func TestOpenClusterBecomesSecured(t *testing.T) {
 	t.Parallel()

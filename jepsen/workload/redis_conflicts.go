@@ -19,7 +19,7 @@ import (
 	"github.com/meshkv/meshkv/jepsen/history"
 )
 
-// A conflict is one of the conflict rules in docs/guarantees.md. Its commands have the same
+// A conflict is one of the conflict rules in docs/reference/guarantees.md. Its commands have the same
 // result whether or not each node has received the earlier ones. K stands for the key.
 type conflict struct {
 	name     string

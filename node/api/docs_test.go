@@ -19,14 +19,14 @@ import (
 
 func httpPage(t *testing.T) string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/http.md")
+	text, err := os.ReadFile("../../docs/reference/http.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(text)
 }
 
-// TestErrorsAreDocumented compares the codes of errors, and their statuses, with the table of docs/http.md.
+// TestErrorsAreDocumented compares the codes of errors, and their statuses, with the table of docs/reference/http.md.
 func TestErrorsAreDocumented(t *testing.T) {
 	documented := make(map[string]bool)
 	for _, row := range regexp.MustCompile(`(?m)^\| ([45]\d\d) \| ([^|]+) \|`).FindAllStringSubmatch(httpPage(t), -1) {
@@ -42,17 +42,17 @@ func TestErrorsAreDocumented(t *testing.T) {
 	}
 	for e := range known {
 		if !documented[e] {
-			t.Errorf("docs/http.md has no error %s", e)
+			t.Errorf("docs/reference/http.md has no error %s", e)
 		}
 	}
 	for e := range documented {
 		if !known[e] {
-			t.Errorf("docs/http.md has the error %s, which does not exist", e)
+			t.Errorf("docs/reference/http.md has the error %s, which does not exist", e)
 		}
 	}
 }
 
-// TestNamesAreDocumented compares the tables of docs/http.md that list fields, verbs or events with those that the API knows.
+// TestNamesAreDocumented compares the tables of docs/reference/http.md that list fields, verbs or events with those that the API knows.
 func TestNamesAreDocumented(t *testing.T) {
 	var verbs []string
 	for v := client.Verb(1); !strings.HasPrefix(v.String(), "verb "); v++ {
@@ -81,14 +81,14 @@ func TestNamesAreDocumented(t *testing.T) {
 		table, _, _ = strings.Cut(table, "\n\n")
 		for _, name := range tt.known {
 			if !strings.Contains(section, "`"+name+"`") && !strings.Contains(section, `"`+name+`"`) {
-				t.Errorf("%s: docs/http.md does not name %s", tt.head, name)
+				t.Errorf("%s: docs/reference/http.md does not name %s", tt.head, name)
 			}
 		}
 		for _, row := range strings.Split(table, "\n| ")[1:] {
 			first, _, _ := strings.Cut(row, " | ")
 			for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(first, -1) {
 				if !slices.Contains(tt.known, name[1]) {
-					t.Errorf("%s: docs/http.md names %s, which does not exist", tt.head, name[1])
+					t.Errorf("%s: docs/reference/http.md names %s, which does not exist", tt.head, name[1])
 				}
 			}
 		}
@@ -131,7 +131,7 @@ func fieldsOf(t reflect.Type) (names []string) {
 	return names
 }
 
-// TestOpenAPI checks that docs/openapi.yaml, from which docs/http.md is generated, describes exactly the routing table.
+// TestOpenAPI checks that docs/openapi.yaml, from which docs/reference/http.md is generated, describes exactly the routing table.
 func TestOpenAPI(t *testing.T) {
 	b, err := os.ReadFile("../../docs/openapi.yaml")
 	if err != nil {

@@ -1,4 +1,4 @@
-# Prometheus alerting rules. Each summary suggests a first check; see docs/troubleshooting.md#warnings for the fixes.
+# Prometheus alerting rules. Each summary suggests a first check; see docs/reference/warnings.md for the fixes.
 groups:
   - name: meshkv
     rules:

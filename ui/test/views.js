@@ -201,7 +201,7 @@ try {
     },
     'help': async (page) => {
       await page.getByText('Fencing token').waitFor()
-      await page.locator('a[href$="/docs/runbooks.md"]').waitFor()
+      await page.locator('a[href$="/docs/README.md"]').waitFor()
     },
   }, mockConflict)
 

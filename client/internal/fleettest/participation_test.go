@@ -198,7 +198,7 @@ func TestGroupReportsInvalidKeyspace(t *testing.T) {
 	})
 }
 
-// The reconciler of docs/go.md deletes no route of a live member, however long its node is cut off.
+// The reconciler of docs/go/coordination.md deletes no route of a live member, however long its node is cut off.
 func TestMapIsStaleWhileItLacksKeysOfLiveMembers(t *testing.T) {
 	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
 		machines := c.Form(nodetest.Shape{Agents: 4})

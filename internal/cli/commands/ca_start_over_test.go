@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The last resort of docs/security.md: all nodes get a new CA, and keep their data.
+// The last resort of docs/guide/security-incidents.md: all nodes get a new CA, and keep their data.
 func TestStartOverKeepsData(t *testing.T) {
 	for _, flag := range []string{"--init", "--authority"} {
 		t.Run(flag, func(t *testing.T) {

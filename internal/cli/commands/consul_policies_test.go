@@ -26,7 +26,7 @@ func TestManualTranslatesConsulRules(t *testing.T) {
 		nodes          = "GET catalog/nodes"
 		session        = `PUT session/create {"TTL":"10s"}`
 	)
-	manual, err := os.ReadFile("../../../docs/consul.md")
+	manual, err := os.ReadFile("../../../docs/reference/consul.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,16 +14,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/internal/testutil/gosource"
+	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
 // readDoc returns the text of a page under docs/, or "" if the page does not exist.
 func readDoc(t *testing.T, page string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("../../../docs", page))
-	if err != nil && !os.IsNotExist(err) {
-		t.Fatal(err)
-	}
-	return string(text)
+	return manual.Read(t, filepath.Join("../../../docs", page))
 }
 
 var (
@@ -51,9 +48,9 @@ func rootForDocs() *cobra.Command {
 }
 
 // TestVariablesAreDocumented compares the environment variables that are not settings
-// with the table in docs/configuration.md.
+// with the table in docs/reference/configuration.md.
 func TestVariablesAreDocumented(t *testing.T) {
-	_, table, _ := strings.Cut(readDoc(t, "configuration.md"), "\n## Other variables\n")
+	_, table, _ := strings.Cut(readDoc(t, "reference/configuration.md"), "\n## Other variables\n")
 	got := firstCells(table)
 	var want []string
 	variable := regexp.MustCompile(`^(GO|OTEL_)[A-Z_]+$`)
@@ -67,13 +64,13 @@ func TestVariablesAreDocumented(t *testing.T) {
 	slices.Sort(got)
 	slices.Sort(want)
 	if want = slices.Compact(want); !slices.Equal(got, want) {
-		t.Errorf("docs/configuration.md has the variables %q, want %q", got, want)
+		t.Errorf("docs/reference/configuration.md has the variables %q, want %q", got, want)
 	}
 }
 
-// TestExitCodesAreDocumented compares the exit codes with the table of docs/cli.md.
+// TestExitCodesAreDocumented compares the exit codes with the table of docs/reference/cli.md.
 func TestExitCodesAreDocumented(t *testing.T) {
-	_, table, _ := strings.Cut(readDoc(t, "cli.md"), "## Exit codes")
+	_, table, _ := strings.Cut(readDoc(t, "reference/cli.md"), "## Exit codes")
 	table, _, _ = strings.Cut(table, "\n## ")
 	var got []int
 	for _, m := range regexp.MustCompile(`(?m)^\| (\d+) \|`).FindAllStringSubmatch(table, -1) {
@@ -82,7 +79,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 	}
 	want := []int{codeOK, codeError, codeUsage, codeNotFound, codeConflict, codeUnavailable, codeDenied, codeTimeout, codeInterrupted}
 	if !slices.Equal(got, want) {
-		t.Errorf("docs/cli.md has the exit codes %d, want %d", got, want)
+		t.Errorf("docs/reference/cli.md has the exit codes %d, want %d", got, want)
 	}
 }
 
@@ -97,21 +94,20 @@ func problemCodes(t *testing.T) (codes []string) {
 	return codes
 }
 
-// TestProblemsAreDocumented compares the codes of problems with the tables of docs/troubleshooting.md.
+// TestProblemsAreDocumented compares the codes of problems with the tables of docs/reference/warnings.md.
 func TestProblemsAreDocumented(t *testing.T) {
-	_, tables, _ := strings.Cut(readDoc(t, "troubleshooting.md"), "\n## Warnings\n")
-	tables, _, _ = strings.Cut(tables, "\n## ")
+	tables := readDoc(t, "reference/warnings.md")
 	// The codes are in the second column, so remove the first.
 	documented := firstCells(regexp.MustCompile(`(?m)^\|[^|]*`).ReplaceAllString(tables, ""))
 	codes := problemCodes(t)
 	for _, code := range codes {
 		if !slices.Contains(documented, code) {
-			t.Errorf("docs/troubleshooting.md has no row for %s", code)
+			t.Errorf("docs/reference/warnings.md has no row for %s", code)
 		}
 	}
 	for _, code := range documented {
 		if !slices.Contains(codes, code) {
-			t.Errorf("docs/troubleshooting.md names %s, which is not the code of a problem", code)
+			t.Errorf("docs/reference/warnings.md names %s, which is not the code of a problem", code)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func TestEtcdEndpointBadSettings(t *testing.T) {
 	})
 }
 
-// The commands of "Compaction does not erase a secret" in docs/etcd.md.
+// The commands of "Compaction does not erase a secret" in docs/etcd/api.md.
 func TestEtcdCompactionAndSecrets(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		a := bed.newAgent("host-1")

@@ -10,7 +10,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/advice"
 )
 
-// Exit codes, shared by all commands and documented in docs/cli.md.
+// Exit codes, shared by all commands and documented in docs/reference/cli.md.
 const (
 	codeOK          = 0
 	codeError       = 1

@@ -47,7 +47,7 @@ func (a *testAgent) startWithDNS(serviceFile string) *testAgent {
 
 // The manual's external service, registered at two of three agents, stays in DNS while any one host is down.
 func TestExternalService(t *testing.T) {
-	blocks := manual.Blocks(t, checkoutRoot+"/docs/discovery.md", "External services")
+	blocks := manual.Blocks(t, checkoutRoot+"/docs/guide/external-services.md", "")
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		db, err := bed.cluster.Net.Host("db.example.com").ListenTCP(":5432")
 		if err != nil {

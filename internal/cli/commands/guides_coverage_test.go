@@ -12,7 +12,7 @@ import (
 
 const checkoutRoot = "../../.."
 
-// blockRunners has an entry for each code block of the README and the installation page, by section and in order. An
+// blockRunners has an entry for each code block of the README and the installation pages, by section and in order. An
 // entry is "DIR TEST" for the test that reads the block from the page and runs it. Text after a semicolon
 // names a command of the block that the test leaves out, with the reason.
 //
@@ -22,41 +22,47 @@ var blockRunners = map[string][]string{
 		"internal/cli/commands TestMakeDemo; make test is the suite that contains these tests, and .ci/run runs it",
 		"packaging TestModule",
 	},
-	"README.md#Try the outage":                                      {"internal/cli/demo TestReadme"},
-	"README.md#Run a cluster":                                       {"internal/cli/commands TestReadme"},
-	"README.md#Find services":                                       {"jepsen/containers TestReadmeServices"},
-	"README.md#Ship configuration":                                  slices.Repeat([]string{"jepsen/containers TestReadmeConfiguration"}, 2),
-	"README.md#Embed in a Go daemon":                                {"jepsen/containers TestReadmeDaemon"},
-	"README.md#Connect containers":                                  {"jepsen/containers TestReadmeContainers"},
-	"docs/from-consul.md#Add meshkv beside Consul":                  slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 4),
-	"docs/from-consul.md#Send DNS queries to meshkv":                slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 1),
-	"docs/from-consul.md#Show meshkv's services in Consul":          slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 3),
-	"docs/from-consul.md#Move an application that registers itself": slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 3),
-	"docs/from-consul.md#Move an application with keys or locks":    slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 6),
-	"docs/from-consul.md#Move the service files":                    slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 2),
-	"docs/from-consul.md#Stop Consul":                               slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 4),
-	"docs/install.md#":                                              {"jepsen/systemd TestMain", "jepsen/systemd TestDevelopmentNode", "packaging TestModule"},
-	"docs/install.md#A development node":                            {"jepsen/systemd TestDevelopmentNode", "jepsen/systemd TestDevelopmentNode"},
-	"docs/install.md#Packages":                                      {"jepsen/systemd TestMain", "jepsen/systemd TestTutorial"},
-	"docs/install.md#The systemd service":                           {"jepsen/systemd TestServiceWithoutPackage"},
-	"docs/install.md#Start the service":                             {"jepsen/systemd TestRebootAndPowerLoss"},
-	"docs/install.md#Unattended installation":                       slices.Repeat([]string{"jepsen/systemd TestUnattendedInstallation"}, 4),
-	"docs/install.md#Without systemd":                               {"jepsen/systemd TestWithoutSystemd"},
-	"docs/install.md#Container image":                               {"jepsen/containers TestImage"},
-	"docs/install.md#Compose":                                       {"jepsen/containers TestCompose"},
-	"docs/install.md#Kubernetes":                                    slices.Repeat([]string{"compat/kubernetes TestKubelet"}, 7),
-	"docs/install.md#Uninstall":                                     {"jepsen/systemd TestRetiredServer"},
+	"README.md#Try the outage":                                            {"internal/cli/demo TestReadme"},
+	"README.md#Run a cluster":                                             {"internal/cli/commands TestReadme"},
+	"README.md#Find services":                                             {"jepsen/containers TestReadmeServices"},
+	"README.md#Ship configuration":                                        slices.Repeat([]string{"jepsen/containers TestReadmeConfiguration"}, 2),
+	"README.md#Embed in a Go daemon":                                      {"jepsen/containers TestReadmeDaemon"},
+	"README.md#Connect containers":                                        {"jepsen/containers TestReadmeContainers"},
+	"docs/guide/from-consul.md#Add meshkv beside Consul":                  slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 4),
+	"docs/guide/from-consul.md#Send DNS queries to meshkv":                slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 1),
+	"docs/guide/from-consul.md#Show meshkv's services in Consul":          slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 3),
+	"docs/guide/from-consul.md#Move an application that registers itself": slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 3),
+	"docs/guide/from-consul.md#Move an application with keys or locks":    slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 6),
+	"docs/guide/from-consul.md#Move the service files":                    slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 2),
+	"docs/guide/from-consul.md#Stop Consul":                               slices.Repeat([]string{"jepsen/systemd TestMoveFromConsul"}, 4),
+	"docs/guide/install.md#":                                              {"jepsen/systemd TestMain", "jepsen/systemd TestDevelopmentNode", "packaging TestModule"},
+	"docs/guide/install.md#A development node":                            {"jepsen/systemd TestDevelopmentNode", "jepsen/systemd TestDevelopmentNode"},
+	"docs/guide/install.md#Packages":                                      {"jepsen/systemd TestMain", "jepsen/systemd TestTutorial"},
+	"docs/reference/installation.md#The systemd service":                  {"jepsen/systemd TestServiceWithoutPackage"},
+	"docs/guide/install.md#Start the service":                             {"jepsen/systemd TestRebootAndPowerLoss"},
+	"docs/guide/unattended.md#":                                           slices.Repeat([]string{"jepsen/systemd TestUnattendedInstallation"}, 4),
+	"docs/reference/installation.md#Without systemd":                      {"jepsen/systemd TestWithoutSystemd"},
+	"docs/guide/docker.md#Container image":                                {"jepsen/containers TestImage"},
+	"docs/guide/docker.md#Compose":                                        {"jepsen/containers TestCompose"},
+	"docs/guide/kubernetes.md#":                                           {"compat/kubernetes TestKubelet"},
+	"docs/reference/kubernetes.md#Back up, restore and debug":             slices.Repeat([]string{"compat/kubernetes TestKubelet"}, 3),
+	"docs/reference/kubernetes.md#Rotate the CA":                          {"compat/kubernetes TestKubelet"},
+	"docs/reference/kubernetes.md#Change the number of servers":           slices.Repeat([]string{"compat/kubernetes TestKubelet"}, 2),
+	"docs/guide/install.md#Uninstall":                                     {"jepsen/systemd TestRetiredServer"},
 }
 
 // TestEveryBlockIsRun fails if the first pages that a user reads gain a block of commands that no test is known to run.
 func TestEveryBlockIsRun(t *testing.T) {
 	fence := regexp.MustCompile("(?m)^ *```(\\w+)$")
 	found := make(map[string]int)
-	for _, page := range []string{"README.md", "docs/from-consul.md", "docs/install.md", "docs/tutorial.md"} {
+	for _, page := range []string{
+		"README.md", "docs/guide/from-consul.md", "docs/guide/install.md", "docs/guide/unattended.md", "docs/guide/docker.md", "docs/guide/kubernetes.md",
+		"docs/guide/tutorial.md", "docs/reference/installation.md", "docs/reference/kubernetes.md",
+	} {
 		for _, section := range strings.Split("\n"+manual.Read(t, filepath.Join(checkoutRoot, page)), "\n## ") {
 			heading, _, _ := strings.Cut(section, "\n")
 			for _, m := range fence.FindAllStringSubmatch(section, -1) {
-				if page != "docs/tutorial.md" || m[1] != "console" {
+				if page != "docs/guide/tutorial.md" || m[1] != "console" {
 					found[page+"#"+heading]++
 				}
 			}
@@ -107,13 +113,16 @@ var readmeClaims = map[string][]string{
 	"the two sides of a partition can give different answers until it heals": {"compat/consul TestOutage"},
 	"when only one instance may act":                                         {"client TestLockExcludes", "client TestPausedHolderIsFenced"},
 
-	"a cluster with mutual TLS":                      {"internal/cli/commands TestInitAndJoin", "node TestSecuredCluster", "node TestSecuredTrafficIsEncrypted"},
-	"Every node serves a web UI":                     {"internal/cli/commands TestUI", "ui TestBrowser"},
-	"DNS omits the instances that fail their checks": {"jepsen/containers TestReadmeServices"},
-	"If the reload command exits with an error, that machine restores its previous files": {"jepsen/containers TestReadmeConfiguration"},
-	"even if it restarts while all other nodes are down":                                  {"jepsen/containers TestReadmeDaemon"},
-	"Its containers reach each other by name":                                             {"jepsen/containers TestReadmeContainers"},
-	"WireGuard encrypts their traffic between hosts":                                      {"jepsen/containers TestSwitchTunnel", "jepsen/systemd TestNoClearTextAtBoot"},
+	"a cluster with mutual TLS":                                      {"internal/cli/commands TestInitAndJoin", "node TestSecuredCluster", "node TestSecuredTrafficIsEncrypted"},
+	"Every node serves a web UI":                                     {"internal/cli/commands TestUI", "ui TestBrowser"},
+	"DNS omits the instances that fail their checks":                 {"jepsen/containers TestReadmeServices"},
+	"If either command fails, that machine keeps its previous files": {"jepsen/containers TestReadmeConfiguration"},
+	"the first machine that fails stops the push for all others":     {"internal/cli/files TestTutorial"},
+	"no change to Consul or to your applications":                    {"jepsen/systemd TestMoveFromConsul"},
+	"through the next outage of Consul's servers":                    {"jepsen/systemd TestBridgeOutlastsConsulServers"},
+	"even if it restarts while all other nodes are down":             {"jepsen/containers TestReadmeDaemon"},
+	"Its containers reach each other by name":                        {"jepsen/containers TestReadmeContainers"},
+	"WireGuard encrypts their traffic between hosts":                 {"jepsen/containers TestSwitchTunnel", "jepsen/systemd TestNoClearTextAtBoot"},
 
 	"| data model | keys, CRDT types |":                               {"node TestConformanceEmbedded", "node TestTypesEmbedded"},
 	"| reads without a quorum | yes, possibly stale |":                {"node TestLoneSurvivorServesButIsNotReady"},

@@ -19,7 +19,7 @@ import (
 )
 
 func TestTutorial(t *testing.T) {
-	steps := manual.AllSteps(t, readDoc(t, "tutorial.md"))
+	steps := manual.AllSteps(t, readDoc(t, "guide/tutorial.md"))
 	runTestbed(t, func(t *testing.T, bed *testbed) { newReader(bed).follow(steps) })
 }
 
@@ -32,29 +32,28 @@ func TestReadme(t *testing.T) {
 	})
 }
 
-// TestRunbooks runs each runbook in its own cluster of three servers. Afterwards, the
+// TestRunbooks runs each procedure of the guide in its own cluster of three servers. Afterwards, the
 // cluster must be healthy and have all its data.
 func TestRunbooks(t *testing.T) {
-	// The situations that runbooks start from, by heading.
+	// The situations that the procedures start from, by page and heading. A page without a heading is one procedure.
 	situations := map[string]func(r *reader){
-		"Shrink the cluster": func(r *reader) {
+		"add-nodes.md": nil, "replace-server.md": nil, "restore.md": nil, "rotate-ca.md": nil, "stuck-lock.md": nil,
+		"upgrade.md#Rolling restart": nil, "upgrade.md#Upgrade": nil,
+		"remove-node.md#Remove servers": func(r *reader) {
 			r.join("mkvs_", "host-4", "host-5")
 			r.script("host-1$ sudo meshkv voters locks 5\n…\nhost-1$ sudo meshkv doctor\n…tolerance: 2 servers…")
 		},
-		"Remove a node": func(r *reader) {
+		"remove-node.md#": func(r *reader) {
 			r.join("mkvj_", "host-4", "host-5")
 			r.host("host-1").awaitAlive(5)
 			r.lose("host-5")
 			r.host("host-1").awaitStatus("host-5", client.MemberFailed)
 		},
-		"Recover from a lost quorum": func(r *reader) { r.lose("host-2", "host-3") },
+		"lost-quorum.md": func(r *reader) { r.lose("host-2", "host-3") },
 	}
-	for _, section := range strings.Split(readDoc(t, "runbooks.md"), "\n## ")[1:] {
-		heading, _, _ := strings.Cut(section, "\n")
-		prepare := situations[heading]
-		delete(situations, heading)
-		t.Run(heading, func(t *testing.T) {
-			steps := manual.AllSteps(t, section)
+	for name, prepare := range situations {
+		t.Run(name, func(t *testing.T) {
+			steps := manual.AllSteps(t, readSection(t, "guide/"+name))
 			runTestbed(t, func(t *testing.T, bed *testbed) {
 				r := newReader(bed)
 				r.script("host-1$ sudo meshkv init\n…")
@@ -92,9 +91,16 @@ blue`, "HOST", survivor))
 			})
 		})
 	}
-	for heading := range situations {
-		t.Errorf("docs/runbooks.md has no section %q", heading)
+}
+
+// readSection returns a page of the manual, or the section of it that "PAGE#HEADING" names.
+func readSection(t *testing.T, name string) string {
+	t.Helper()
+	page, heading, ok := strings.Cut(name, "#")
+	if !ok {
+		return readDoc(t, page)
 	}
+	return manual.Section(t, filepath.Join(checkoutRoot, "docs", page), heading)
 }
 
 // A reader types the commands of a page into the hosts of a test bed. It emulates the

@@ -32,7 +32,7 @@ case " $* " in
 esac
 `
 
-// The recipes in docs/howto.md work as written, in order, and the commands of their console
+// The examples for a single node work as written, in order, and the commands of their console
 // blocks print what the page shows.
 func TestHowTo(t *testing.T) {
 	bash, err := exec.LookPath("bash")
@@ -64,12 +64,11 @@ func TestHowTo(t *testing.T) {
 	}
 	a := startAgentProcess(t, "host-1", "--server", "--bootstrap-servers", "host-1")
 
-	recipes := strings.Split(readDoc(t, "howto.md"), "\n## ")[1:]
-	if len(recipes) < 7 {
-		t.Fatalf("got %d recipes, want at least 7", len(recipes))
-	}
-	for _, recipe := range recipes {
-		title, text, _ := strings.Cut(recipe, "\n")
+	for _, title := range []string{
+		"guide/keys.md", "guide/locks.md", "reference/keyspaces.md", "guide/get-data-back.md#Undo a bad write",
+		"reference/repairs.md#Roll back to an earlier state", "guide/get-data-back.md#Restore a removed keyspace", "guide/erase.md",
+	} {
+		text := readSection(t, title)
 		var commands strings.Builder
 		var steps []manual.Step
 		output := func(step int) string { return filepath.Join(dir, fmt.Sprint("output-", step)) }

@@ -9,7 +9,7 @@
 //   - demo: the in-process demo cluster
 //   - supervisor: the child processes of "meshkv lock" and "meshkv elect"
 //
-// The commands, their output and their exit codes are described in docs/cli.md.
+// The commands, their output and their exit codes are described in docs/reference/cli.md.
 package commands
 
 import (

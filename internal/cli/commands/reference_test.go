@@ -15,16 +15,16 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/reference"
 )
 
-// TestCommandReference generates the commands of docs/cli.md from their help texts.
+// TestCommandReference generates the commands of docs/reference/cli.md from their help texts.
 func TestCommandReference(t *testing.T) {
 	root := rootForDocs()
 	common := new(app).clientFlags(new(cobra.Command)).Flags()
 	common.AddFlagSet(root.PersistentFlags())
-	reference.Section(t, "cli.md", "the common flags", flagTable(common, nil))
+	reference.Section(t, "reference/cli.md", "the common flags", flagTable(common, nil))
 	groups := sharedFlagGroups(t, root)
 	for _, g := range groups {
 		if g.heading != "" {
-			reference.Section(t, "cli.md", "the "+strings.ToLower(g.heading), flagTable(g.flags, nil))
+			reference.Section(t, "reference/cli.md", "the "+strings.ToLower(g.heading), flagTable(g.flags, nil))
 		}
 	}
 
@@ -42,18 +42,18 @@ func TestCommandReference(t *testing.T) {
 		}
 		index = append(index, []string{title, strings.Join(links, ", ")})
 	}
-	reference.Section(t, "cli.md", "the command groups", reference.Table([]string{"task", "commands"}, index))
-	reference.Section(t, "cli.md", "the help texts", sections.String())
+	reference.Section(t, "reference/cli.md", "the command groups", reference.Table([]string{"task", "commands"}, index))
+	reference.Section(t, "reference/cli.md", "the help texts", sections.String())
 
 	repeats := make(map[string]int)
 	for line := range strings.Lines(sections.String()) {
 		if repeats[line]++; repeats[line] == 3 && strings.HasPrefix(line, "| `-") {
-			t.Errorf("docs/cli.md would repeat this flag for three or more commands; add it to sharedFlagGroups:\n%s", line)
+			t.Errorf("docs/reference/cli.md would repeat this flag for three or more commands; add it to sharedFlagGroups:\n%s", line)
 		}
 	}
 }
 
-// A flagGroup is a set of flags that several commands share. docs/cli.md describes the flags once, and each command links to them.
+// A flagGroup is a set of flags that several commands share. docs/reference/cli.md describes the flags once, and each command links to them.
 type flagGroup struct {
 	heading string         // the group's own section, if it has one
 	home    *cobra.Command // otherwise, the command whose section describes the flags
@@ -212,15 +212,15 @@ func TestKindsReference(t *testing.T) {
 			rows = append(rows, []string{"`" + code + "`", "`" + kind + "`"})
 		}
 	}
-	reference.Section(t, "cli.md", "the codes of problems", reference.Table([]string{"code", "kind"}, rows))
+	reference.Section(t, "reference/cli.md", "the codes of problems", reference.Table([]string{"code", "kind"}, rows))
 }
 
-// TestSettingsReference generates the settings of docs/configuration.md from the agent's flags.
+// TestSettingsReference generates the settings of docs/reference/configuration.md from the agent's flags.
 func TestSettingsReference(t *testing.T) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SortFlags = false // related settings are declared together
 	new(agent.Settings).AddFlags(flags)
 	var rows [][]string
 	flags.VisitAll(func(f *pflag.Flag) { rows = append(rows, flagRow("`"+f.Name+"`", f)) })
-	reference.Section(t, "configuration.md", "the flags of the agent", reference.Table([]string{"setting", "default", "meaning"}, rows))
+	reference.Section(t, "reference/configuration.md", "the flags of the agent", reference.Table([]string{"setting", "default", "meaning"}, rows))
 }

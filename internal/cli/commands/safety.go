@@ -11,7 +11,7 @@ import (
 )
 
 // note prints remarks about a command's effect on stderr, and skips empty ones. The section "Safety"
-// of docs/cli.md says when a command must do so.
+// of docs/reference/cli.md says when a command must do so.
 func (a *app) note(notes ...string) {
 	if a.showToken { // the caller reads the consistency token from stderr
 		return

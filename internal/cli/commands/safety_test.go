@@ -15,7 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
-// The tests in this file enforce the section "Safety" of docs/cli.md. Every command is in one of
+// The tests in this file enforce the section "Safety" of docs/reference/cli.md. Every command is in one of
 // the following three lists.
 var (
 	// readingCommands change nothing in the cluster.

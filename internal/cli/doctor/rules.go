@@ -371,7 +371,7 @@ func (e *Survey) checkVersions() []problem.Problem {
 }
 
 // defaultFix is the fix for a warning that has none.
-const defaultFix = "see docs/troubleshooting.md#warnings in the manual"
+const defaultFix = "see docs/reference/warnings.md in the manual"
 
 // perNode lists the codes of warnings that concern only the reporting node. If several
 // nodes report one, these are separate problems.

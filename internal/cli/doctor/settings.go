@@ -17,7 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/model/role"
 )
 
-// sharedSettings lists the settings on which agents must agree, as docs/configuration.md does.
+// sharedSettings lists the settings on which agents must agree, as docs/reference/configuration.md does.
 var sharedSettings = []struct {
 	name      string
 	fallback  string              // the value that an empty or zero setting selects

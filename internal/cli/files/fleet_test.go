@@ -65,7 +65,7 @@ func readTree(dir string) tree {
 }
 
 // A fleet is a secured cluster whose server is dead. Its clients have exactly the permissions
-// that docs/files.md grants.
+// that docs/guide/files-from-ci.md grants.
 type fleet struct {
 	t *testing.T
 	*nodetest.Cluster

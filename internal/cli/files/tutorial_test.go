@@ -19,7 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/manual"
 )
 
-// TestTutorial follows docs/tutorial-files.md with real agents and nginx. All hosts share this
+// TestTutorial follows docs/guide/files.md with real agents and nginx. All hosts share this
 // machine, so each has its own /etc and port, and the test stands in for systemd.
 func TestTutorial(t *testing.T) {
 	nginx, err := exec.LookPath("nginx")
@@ -42,7 +42,7 @@ func TestTutorial(t *testing.T) {
 	}
 	must(t, c.Start(t.Context()))
 
-	page := manual.Read(t, "../../../docs/tutorial-files.md")
+	page := manual.Read(t, "../../../docs/guide/files.md")
 	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		if block[1] != "console" { // a file, whose first line is a comment with its path
 			name, _, _ := strings.Cut(strings.TrimPrefix(block[2], "# "), "\n")

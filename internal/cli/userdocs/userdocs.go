@@ -23,7 +23,7 @@ func Location(executable string) string {
 		bin, // an unpacked archive
 		filepath.Join(bin, "..", "share", "doc", "meshkv"), // a package
 	} {
-		if _, err := os.Stat(filepath.Join(dir, "docs", "cli.md")); err == nil && filepath.IsAbs(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "docs", "reference", "cli.md")); err == nil && filepath.IsAbs(dir) {
 			return filepath.Join(dir, "README.md")
 		}
 	}

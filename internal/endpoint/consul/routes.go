@@ -125,7 +125,7 @@ func (r *route) handlerFor(req *request) (handler, error) {
 // 404, which clients would read as an empty result.
 func unsupportedRoute(path string) error {
 	const noMesh = "meshkv has no service mesh; connect to the instances that /v1/health/service/NAME lists"
-	advice := "docs/consul.md lists the supported routes"
+	advice := "docs/reference/consul.md lists the supported routes"
 	for _, known := range [...]struct{ prefix, advice string }{
 		{"/v1/acl", `manage access with "meshkv token"`},
 		{"/v1/agent/connect", noMesh},
@@ -135,7 +135,7 @@ func unsupportedRoute(path string) error {
 		{"/v1/agent/metrics", "scrape /metrics on the agent's --http address"},
 		{"/v1/catalog/connect", noMesh},
 		{"/v1/catalog/deregister", "use /v1/agent/service/deregister/ID at the agent where the service is registered"},
-		{"/v1/catalog/register", "register the service at two or three agents with /v1/agent/service/register, and set its Address; see docs/discovery.md#external-services"},
+		{"/v1/catalog/register", "register the service at two or three agents with /v1/agent/service/register, and set its Address; see docs/guide/external-services.md"},
 		{"/v1/config", noMesh},
 		{"/v1/connect", noMesh},
 		{"/v1/event", "write a key, and watch it with a blocking query"},

@@ -23,7 +23,7 @@ func TestRejectedRequests(t *testing.T) {
 		for _, c := range [][2]string{
 			{"GET acl/tokens", `501 meshkv does not support the route "/v1/acl/tokens": ...meshkv token...`},
 			{"PUT catalog/register {}", "501 ...agent/service/register..."},
-			{"GET /%0A", "501 ...docs/consul.md..."},
+			{"GET /%0A", "501 ...docs/reference/consul.md..."},
 			{"GET agent/selfish", "501 ..."},
 			{"POST kv/a", "405 method not allowed: use GET or PUT or DELETE"},
 			{"GET session/create", "405 ..."},
@@ -214,13 +214,13 @@ func TestDuringUpgrade(t *testing.T) {
 }
 
 func TestRoutesAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/consul.md")
+	page, err := os.ReadFile("../../../docs/reference/consul.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, r := range newRouteTable() {
 		if !strings.Contains(string(page), "`"+r.path) {
-			t.Errorf("docs/consul.md does not list %s", r.path)
+			t.Errorf("docs/reference/consul.md does not list %s", r.path)
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (o *kvOp) step() (program.Step, error) {
 	case "delete-cas":
 		s.Op, s.If, s.Mod = program.OpDelete, program.IfModOrAbsent, o.Index
 	default:
-		return s, badRequestf("unknown verb %.40q: docs/consul.md lists the verbs", o.Verb)
+		return s, badRequestf("unknown verb %.40q: docs/reference/consul.md lists the verbs", o.Verb)
 	}
 	if len(o.Value) > maxValue {
 		return s, tooLarge("the value", maxValue)

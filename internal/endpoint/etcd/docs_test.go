@@ -15,10 +15,10 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
-// TestMethodsAreDocumented calls every method of etcd, and compares what is served with the table of docs/etcd.md.
+// TestMethodsAreDocumented calls every method of etcd, and compares what is served with the table of docs/etcd/api.md.
 func TestMethodsAreDocumented(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		page, err := os.ReadFile("../../../docs/etcd.md")
+		page, err := os.ReadFile("../../../docs/etcd/api.md")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -29,7 +29,7 @@ func TestMethodsAreDocumented(t *testing.T) {
 			name := string(service.Name())
 			row := regexp.MustCompile(`(?m)^\| ` + name + ` \| (.*) \|(.*) \|$`).FindStringSubmatch(string(page))
 			if row == nil {
-				t.Errorf("docs/etcd.md has no row for %s", name)
+				t.Errorf("docs/etcd/api.md has no row for %s", name)
 				continue
 			}
 			served, others := row[1], row[2]
@@ -38,7 +38,7 @@ func TestMethodsAreDocumented(t *testing.T) {
 				quoted := "`" + string(m.Name()) + "`"
 				if m.IsStreamingServer() {
 					if !strings.Contains(served, quoted) {
-						t.Errorf("docs/etcd.md does not say that %s is served", m.Name())
+						t.Errorf("docs/etcd/api.md does not say that %s is served", m.Name())
 					}
 					continue
 				}
@@ -47,7 +47,7 @@ func TestMethodsAreDocumented(t *testing.T) {
 				err := conn.Invoke(t.Context(), fmt.Sprintf("/%s/%s", service.FullName(), m.Name()), &pb.StatusRequest{}, &pb.StatusResponse{})
 				refused := status.Code(err) == codes.Unimplemented
 				if strings.Contains(served, quoted) == refused || strings.Contains(others, quoted) != refused {
-					t.Errorf("%s: got %v, and docs/etcd.md says something else", m.Name(), err)
+					t.Errorf("%s: got %v, and docs/etcd/api.md says something else", m.Name(), err)
 				}
 				if refused && !strings.Contains(err.Error(), "meshkv does not serve") {
 					t.Errorf("%s: got %v, want an error with advice", m.Name(), err)

@@ -201,7 +201,7 @@ func (c *conn) unknown(args [][]byte) {
 		c.replyErr(errorf("%s is not served: %s", strings.ToUpper(name), why))
 		return
 	}
-	c.replyErr(errorf("unknown command %.128q: see meshkv's docs/redis.md for the supported commands", name))
+	c.replyErr(errorf("unknown command %.128q: see meshkv's docs/redis/commands.md for the supported commands", name))
 }
 
 // sorted returns all commands, sorted by name.

@@ -7,7 +7,7 @@ import (
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
-// newCommands returns the supported commands by name. docs/redis.md lists them.
+// newCommands returns the supported commands by name. docs/redis/commands.md lists them.
 func newCommands() map[string]*command {
 	all := make(map[string]*command)
 	for _, cmd := range []*command{
@@ -125,12 +125,12 @@ func strongOnly(c *conn, args [][]byte) { c.replyErr(c.needsStrong(strings.ToUpp
 
 // Explanations for Redis commands that meshkv does not support.
 const (
-	whyLists   = "meshkv has no lists. For append-only entries, use a log: see docs/concepts.md#data-types"
+	whyLists   = "meshkv has no lists. For append-only entries, use a log: see docs/reference/data-types.md"
 	whySorted  = "meshkv has no sorted sets. Keys are sorted by their bytes, and SCAN lists them in that order"
 	whyStreams = "meshkv has no streams. To be notified of changed keys, use PSUBSCRIBE __keyspace@0__:*"
 	whyMessage = "meshkv has no pub/sub between clients. To be notified of changed keys, use PSUBSCRIBE __keyspace@0__:*"
 	whyScripts = "meshkv has no stored functions. Send the code with EVAL, in a strong keyspace"
-	whyUnique  = "meshkv cannot execute this command atomically, because two nodes may change the same element or field concurrently. See docs/redis.md"
+	whyUnique  = "meshkv cannot execute this command atomically, because two nodes may change the same element or field concurrently. See docs/redis/commands.md"
 	whyPart    = "meshkv has no bitmaps, HyperLogLogs or partial string writes. GET or SET the whole value"
 	whyRename  = "a key cannot be renamed atomically. Write the new key and delete the old one"
 )

@@ -266,7 +266,7 @@ func commandCommand(c *conn, args [][]byte) {
 			c.out.text(cmd.name)
 			c.out.dictionary(1)
 			c.out.text("summary")
-			c.out.text("See docs/redis.md of meshkv.")
+			c.out.text("See docs/redis/commands.md of meshkv.")
 		}
 	case "list":
 		c.out.array(len(all))

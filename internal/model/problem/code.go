@@ -1,7 +1,7 @@
 package problem
 
 // A Code identifies a kind of problem. Codes are a stable interface, and
-// docs/troubleshooting.md lists them.
+// docs/reference/warnings.md lists them.
 type Code string
 
 // Problems of the network between nodes.

@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// Limit fills values into a phrase of docs/limits.md. The phrase has %s in place of each value, and must occur exactly once.
+// Limit fills values into a phrase of docs/reference/limits.md. The phrase has %s in place of each value, and must occur exactly once.
 // Each package fills in its own limits, because most of the constants are not exported.
 func Limit(t testing.TB, phrase string, values ...any) {
 	t.Helper()
-	Edit(t, "limits.md", func(page string) (string, error) { return fill(page, phrase, fmt.Sprintf(phrase, values...)) })
+	Edit(t, "reference/limits.md", func(page string) (string, error) { return fill(page, phrase, fmt.Sprintf(phrase, values...)) })
 }
 
 // anyValue matches the results of Count, Size, Duration and Fraction.

@@ -21,6 +21,6 @@
 //
 // The components of a node keep their own counters. The collectors in this package read
 // them at scrape time, so nothing is counted twice and request paths do no work for
-// Prometheus. Metric names, units and labels are a stable interface; docs/metrics.md lists
+// Prometheus. Metric names, units and labels are a stable interface; docs/reference/metrics.md lists
 // them.
 package status
