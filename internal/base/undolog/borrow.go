@@ -33,14 +33,14 @@ type borrower struct {
 
 // borrow sorts the lenders' changes of the keys that match, unless it has done so before.
 func (sc *scan) borrow(ctx context.Context, match func(key string) bool) error {
-	if sc.query.Lenders == nil || sc.borrowed {
+	if sc.query.Lenders == nil || sc.removedEarlier != nil {
 		return nil
 	}
-	sc.borrowed = true
 	own, err := newLogIndex(ctx, sc.log, sc.query.AtMs)
 	if err != nil {
 		return err
 	}
+	sc.removedEarlier = own.removedEarlier
 	b := borrower{sc, match, Position{borrowedBlock, math.MaxInt32}, own, make(writeSet)}
 	for _, node := range sc.query.Lenders.Nodes() {
 		if err := b.read(ctx, node); err != nil {
@@ -53,6 +53,7 @@ func (sc *scan) borrow(ctx context.Context, match func(key string) bool) error {
 // read goes back through the log of a lender. It passes the time of the query, because earlier writes may
 // have arrived after it, and stops at a write that both replicas have received in time.
 func (b *borrower) read(ctx context.Context, node string) error {
+	nextMs := b.scan.log.store.opts.Now().UnixMilli()
 	for below := uint64(math.MaxUint64 - 1); ; { // MaxUint64 would start a handover
 		p, skewMs, err := b.scan.query.Lenders.Export(ctx, node, below)
 		if err != nil || p.Number == 0 {
@@ -68,6 +69,8 @@ func (b *borrower) read(ctx context.Context, node string) error {
 		}
 		for i := range slices.Backward(records) {
 			r := &records[i]
+			nextMs = min(nextMs, r.at) // the lender's clock may have been set back
+			r.at = nextMs
 			if !r.timely() || r.empty() {
 				continue
 			}
@@ -87,11 +90,13 @@ func (b *borrower) read(ctx context.Context, node string) error {
 func (b *borrower) add(r *record) {
 	r.flags = 0
 	r.removed = slices.DeleteFunc(r.removed, func(c *crdt.Cell) bool {
-		return b.own.removedEarlier.has(c.Dot, "") || b.own.timely.has(c.Dot, r.author.Node) || b.borrowed.has(c.Dot, r.author.Node)
+		return b.own.timely.has(c.Dot, r.author.Node) || b.borrowed.has(c.Dot, r.author.Node)
 	})
 	b.next.Index--
 	r.byKey(b.match, func(_ string, part *record) {
-		if !b.own.timely.covers(part) && !b.borrowed.covers(part) {
+		// If the log has the op itself, it may also be the lender's clock that dates it too early.
+		doubtful := part.at <= b.own.atMs && b.own.late.overlaps(part)
+		if !doubtful && !b.own.timely.covers(part) && !b.borrowed.covers(part) {
 			b.borrowed.addRecord(part)
 			b.scan.add(b.next, part, b.scan.erasures[0], anyKey)
 		}
@@ -108,8 +113,8 @@ type logIndex struct {
 	atMs    int64 // the time of the query
 	startMs int64 // that of the log
 
-	oldest         uint64 // the number of the oldest segment that has been read
-	timely         writeSet
+	oldest         uint64   // the number of the oldest segment that has been read
+	timely, late   writeSet // the records that have an author
 	removedEarlier writeSet // the cells that were gone at atMs, whoever had removed them
 	missedSinceMs  int64    // when the oldest write that has arrived after atMs was made, as far as is known
 }
@@ -120,7 +125,7 @@ func newLogIndex(ctx context.Context, l *Log, atMs int64) (logIndex, error) {
 		return logIndex{}, err
 	}
 	reach, _ := l.Reach() // the scan reports a deleted log
-	x := logIndex{l, snap, atMs, reach.Start.ToMs, math.MaxUint64, make(writeSet), make(writeSet), atMs}
+	x := logIndex{l, snap, atMs, reach.Start.ToMs, math.MaxUint64, make(writeSet), make(writeSet), make(writeSet), atMs}
 	return x, x.extend(ctx, atMs)
 }
 
@@ -147,6 +152,8 @@ func (x *logIndex) extend(ctx context.Context, sinceMs int64) error {
 func (x *logIndex) add(r *record) {
 	if r.timely() {
 		x.timely.addRecord(r)
+	} else if r.author.Node != "" {
+		x.late.addRecord(r)
 	}
 	if r.at > x.atMs {
 		x.missedSinceMs = min(x.missedSinceMs, r.at-r.delay)
@@ -182,6 +189,12 @@ func (s writeSet) addRecord(r *record) {
 	for _, c := range r.removed {
 		s.add(c.Dot, r.author.Node)
 	}
+}
+
+// overlaps reports whether s has some cell that r adds or removes.
+func (s writeSet) overlaps(r *record) bool {
+	return slices.ContainsFunc(r.added, func(id cellID) bool { return s.has(id.dot, "") }) ||
+		slices.ContainsFunc(r.removed, func(c *crdt.Cell) bool { return s.has(c.Dot, r.author.Node) })
 }
 
 // covers reports whether s has every cell that r adds or removes.

@@ -24,6 +24,7 @@ func (t *Timeline) mergeBorrowed() {
 		s := t.pop(c)
 		size += s.size()
 		if c.Block == borrowedBlock {
+			s.Removed = slices.DeleteFunc(s.Removed, func(c *crdt.Cell) bool { return t.scan.removedEarlier.has(c.Dot, "") })
 			borrowed = append(borrowed, s)
 		} else {
 			own = append(own, s)
@@ -62,6 +63,7 @@ type mergedStep struct {
 //
 // A cell belongs to a timely step if there is one. The own steps keep the rest, so the result always leads to the live cells.
 func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64) []Step {
+	predate(borrowed, own, live, atMs)
 	var timely, untimely []*mergedStep
 	for _, s := range slices.Concat(own, anchored(borrowed, own, live, atMs)) {
 		if s.timely() {
@@ -99,6 +101,24 @@ func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64) []Step {
 		order(s)
 	}
 	return result
+}
+
+// predate moves the borrowed steps to atMs whose cells the replica had by then, whatever the lender's clock has shown.
+func predate(borrowed, own []Step, live []*crdt.Cell, atMs int64) {
+	had := setOf(live)
+	for _, s := range slices.Backward(own) {
+		for _, c := range s.Removed {
+			had[c.Dot] = c
+		}
+		for _, dot := range s.Added {
+			delete(had, dot)
+		}
+	}
+	for i := range borrowed {
+		if s := &borrowed[i]; slices.ContainsFunc(s.Added, func(dot crdt.Dot) bool { return had[dot] != nil }) {
+			s.AtMs = min(s.AtMs, atMs)
+		}
+	}
 }
 
 // anchored returns the borrowed steps that are connected to the own ones, or to nothing else. It omits a write

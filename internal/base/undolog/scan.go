@@ -40,7 +40,8 @@ type scan struct {
 	idleSince time.Time
 	elements  *Elements // only for scanElements
 
-	predecessorRead, borrowed bool
+	predecessorRead bool
+	removedEarlier  writeSet // see logIndex; nil until the scan has borrowed
 }
 
 // erasures holds Log.erased of a scan's log, and of its predecessor.

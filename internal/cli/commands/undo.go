@@ -184,6 +184,9 @@ func (a *app) notePlan(p transfer.Plan) {
 // noteMissedWrites names the other histories that a plan has read, and warns if late writes may make it wrong.
 func noteMissedWrites(w io.Writer, p transfer.Plan, o transfer.UndoOptions) {
 	noteOtherKeepers(w, p.Node, p.OtherNodes)
+	if len(p.OtherNodes) > 0 && p.Late > 0 {
+		fmt.Fprintln(w, "meshkv: the changes that those nodes date before --since stay in effect; if a clock was wrong, --late selects all changes by their arrival")
+	}
 	switch keys := p.Indirect(); {
 	case o.Request.Rollback && p.Late > 0:
 		fmt.Fprintf(w, "meshkv: the rollback also reverts the earlier changes that arrived after that time; to keep them, use 'meshkv undo' with --since %s\n", display.Timestamp(p.To))

@@ -170,3 +170,100 @@ func TestUndoOfLargeMapAfterPartition(t *testing.T) {
 		}
 	})
 }
+
+// A lender's records keep the times of its wrong clock.
+func TestUndoAfterClockCorrection(t *testing.T) {
+	run := func(name string, test func(t *testing.T, bed *testbed, all []*nodetest.Machine, s, writer shell)) {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+				s := shell{bed, all[0]}
+				s.do("put ks/k v0", "put ks/x v0")
+				nodetest.AwaitConverged(t, "ks", all...)
+				test(t, bed, all, s, shell{bed, all[2]})
+			})
+		})
+	}
+	slow := func(partition bool, advice string) func(*testing.T, *testbed, []*nodetest.Machine, shell, shell) {
+		return func(_ *testing.T, bed *testbed, all []*nodetest.Machine, s, writer shell) {
+			if partition {
+				bed.split()
+			}
+			writer.m.SkewClock(-20 * time.Second)
+			undo := "undo ks --since " + pause() + "@a1"
+			writer.do("put ks/k bad")
+			nodetest.Settle(5 * time.Second)
+			if partition {
+				bed.heal(all)
+			}
+			writer.m.SkewClock(0)
+			s.expect(undo, codeOK, advice)
+			s.do(undo + " --late")
+			s.values("k=v0 x=v0")
+		}
+	}
+	run("slow", slow(false, `skip +k .*--late`))
+	run("slow in a partition", slow(true, "if a clock was wrong, --late"))
+	run("fast", func(t *testing.T, bed *testbed, all []*nodetest.Machine, s, writer shell) {
+		bed.split()
+		writer.m.SkewClock(50 * time.Second)
+		writer.do("put ks/k good")
+		bed.cluster.Net.Heal()
+		nodetest.AwaitConverged(t, "ks", all...)
+		nodetest.Settle(2 * time.Second)
+		writer.m.SkewClock(0)
+		since := pause()
+		nodetest.Settle(time.Minute)
+		bed.split()
+		writer.do("put ks/x bad")
+		bed.heal(all)
+		s.do("undo ks --since " + since + "@a1")
+		s.values("k=good x=v0")
+	})
+}
+
+// The good deletes are in an older segment than the period.
+func TestUndoKeepsDeleteFromEarlyInPartition(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		good, bad := shell{bed, all[2]}, shell{bed, all[0]}
+		good.do("put ks/k v0", "set add ks/kset admin revoked")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.split()
+		good.do("del ks/k", "set rm ks/kset revoked")
+		for _, s := range []shell{good, bad} {
+			for range 45 {
+				s.do("put ks/filler-" + s.m.Name() + " " + strings.Repeat("x", 60<<10))
+				nodetest.Settle(time.Second)
+			}
+		}
+		nodetest.Settle(10 * time.Second)
+		since := pause()
+		bad.do("put ks/k bad", "del ks/kset")
+		bed.heal(all)
+		good.do("undo ks/k --since " + since + "@a3")
+		good.expect("ls ks/k -o raw", codeOK, "^kset\n$")
+		good.expect("set ls ks/kset -o raw", codeOK, "^admin\n$")
+	})
+}
+
+func TestRepeatedUndoWithoutLender(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+		s, writer := shell{bed, all[0]}, shell{bed, all[2]}
+		s.do("put ks/k v0")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.cutOff("a3", "a1", "a2")
+		nodetest.Settle(2 * time.Minute)
+		writer.do("put ks/k good", "put ks/new good")
+		undo := "undo ks --since " + pause()
+		writer.do("put ks/k bad", "del ks/new")
+		bed.heal(all)
+		s.do(undo)
+		writer.m.Stop()
+		nodetest.Settle(time.Minute)
+		s.expect(undo, codeOK, `(?s)skip +k .*an earlier undo.*skip +new .*an earlier undo`)
+		s.values("k=good new=good")
+		s.expect(undo+" --late", codeOK, "1 put, 1 deleted")
+	})
+}

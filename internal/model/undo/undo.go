@@ -92,6 +92,7 @@ const (
 	Late      Reason = "written before --since, as far as is known, and arrived later; --late reverts it too"
 	Overdue   Reason = "written before --until, as far as is known, and arrived later; --late reverts it too"
 	Unknown   Reason = "the history does not say who changed it, or when"
+	Undone    Reason = "an earlier undo has written it, perhaps from a history that is out of reach now; --late reverts it anyway"
 	Restored  Reason = "it may have been restored after the keyspace's removal"
 	Erased    Reason = "the earlier value was erased"
 	Expired   Reason = "the earlier value has expired"

@@ -44,7 +44,7 @@ func (l lenders) Export(ctx context.Context, node string, below uint64) (undolog
 
 // borrow makes r also read the histories that its call names.
 func (k *Keeper) borrow(r *reader) error {
-	if r.call.Past == nil || len(r.call.Past.OtherKeepers) == 0 || !r.mayBorrow() {
+	if !r.mayBorrow() || len(r.call.Past.OtherKeepers) == 0 {
 		return nil
 	}
 	nodes := r.call.Past.OtherKeepers
@@ -56,13 +56,14 @@ func (k *Keeper) borrow(r *reader) error {
 }
 
 // mayBorrow reports whether other histories can complete that of r. A past state, and a rollback to it, are those of one node.
+// undo.Request.Late selects writes by their arrival here, which no other clock can falsify.
 func (r *reader) mayBorrow() bool {
-	if r.space != nil || r.log == r.removed {
+	if r.space != nil || r.log == r.removed || r.call.Past == nil {
 		return false
 	}
-	switch r.call.Op {
+	switch q := r.call.Past.Undo; r.call.Op {
 	case client.OpPlanUndo, client.OpUndo:
-		return r.call.Past != nil && r.call.Past.Undo != nil && !r.call.Past.Undo.Rollback && r.call.Past.Undo.Counters == nil
+		return q != nil && !q.Rollback && !q.Late && q.Counters == nil
 	}
 	return r.call.Op == client.OpChangesSince
 }

@@ -104,9 +104,6 @@ func (r *reader) setCoverage(c undolog.Coverage) {
 	if r.space != nil {
 		checkClock(&c, r.Now)
 	}
-	if r.query.Lenders != nil { // the late changes no longer count as made after the page's time
-		c.Late = 0
-	}
 	c.Whole = c.Whole && !followsRemoval(idOf(cmp.Or(r.query.Predecessor, r.log)))
 	switch {
 	case r.removed == nil, r.removed == r.log, r.query.Predecessor != nil:

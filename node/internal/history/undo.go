@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -52,8 +53,8 @@ type undoer struct {
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
 	repair.Write
-	strong   strongKey
-	indirect bool // see stepNotes
+	strong strongKey
+	steps  stepNotes
 }
 
 // undo fills the page of r.
@@ -157,12 +158,30 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 		}
 		return true, nil
 	})
+	u.spareUndone()
 	if i := slices.IndexFunc(u.coverage.Gaps, func(g undolog.Gap) bool { return g.ToMs >= u.sinceMs }); u.request.Rollback && i >= 0 {
 		return errNoHistory(u.call.Keyspace, "at node "+u.Node+", "+u.coverage.Gap)
 	} else if u.request.Rollback {
 		u.Gap, u.Gaps = "", nil
 	}
 	return err
+}
+
+// spareUndone keeps a repeated undo from reverting the first one, if that may have read a history which is out of reach now.
+// This history then lacks the restored value, or even starts the key with the undo's write.
+func (u *undoer) spareUndone() {
+	if !u.mayBorrow() || !u.missedWrites() || u.request.Client != "" {
+		return
+	}
+	unreachable := len(u.unreachable()) > 0
+	for i := range u.keys {
+		k := &u.keys[i]
+		recreated := k.steps.startsUndone && k.Action == undo.Delete
+		if k.Action != "" && k.steps.endsUndone && (k.steps.indirect || recreated && unreachable) {
+			k.Skip(undo.Undone)
+			delete(u.consul.fields, consulmount.Field(k.Key))
+		}
+	}
 }
 
 // planKey also reports whether the key has a selected change.
@@ -205,7 +224,7 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
 	u.result.AtStart += r.atStart
-	k.indirect = r.indirect
+	k.steps = r.stepNotes
 	if k.Action != "" {
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
@@ -241,7 +260,7 @@ func (u *undoer) list(executed bool) {
 					listed.CurrentValue, listed.ThenValue = have, want
 				}
 			}
-			listed.Indirect = k.indirect && u.mayBorrow() && u.missedWrites()
+			listed.Indirect = k.steps.indirect && !u.request.Rollback && u.missedWrites()
 			u.result.Keys = append(u.result.Keys, listed)
 			if k.Want.Kind == crdt.KindCounter && u.keeper.cfg.Level() < protocol.CounterRepairs {
 				u.result.PlainCounters = true

@@ -19,15 +19,16 @@ type stepReader struct {
 }
 
 type stepNotes struct {
-	selected     bool  // some change is selected
-	written      bool  // an earlier pass of this undo has written the key
-	afterRemoval bool  // some change may be the restore of a removed keyspace
-	undated      bool  // a late delete without a time has removed a value; see stepReader.step
-	indirect     bool  // a selected change has come from anti-entropy, and so may hide values that were overwritten meanwhile
-	selectedMs   int64 // the time of the newest selected change
-	atStart      int   // see undo.Result, also for the other fields
-	restores     int
-	restoredMs   int64
+	selected                 bool  // some change is selected
+	written                  bool  // an earlier pass of this undo has written the key
+	afterRemoval             bool  // some change may be the restore of a removed keyspace
+	undated                  bool  // a late delete without a time has removed a value; see stepReader.step
+	indirect                 bool  // a selected change has come from anti-entropy, and so may hide values that were overwritten meanwhile
+	startsUndone, endsUndone bool  // an undo has made the oldest selected change, and the newest
+	selectedMs               int64 // the time of the newest selected change
+	atStart                  int   // see undo.Result, also for the other fields
+	restores                 int
+	restoredMs               int64
 }
 
 func (r *stepReader) cells(cells []*crdt.Cell) []*crdt.Cell {
@@ -66,9 +67,10 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	r.undoer.noteClient(name)
 	r.afterRemoval = r.afterRemoval || step.Choice == revert.Unknown && r.undoer.mayRestore(s)
 	r.written = r.written || strings.HasSuffix(s.Author.Client, "undo-"+r.undoer.request.Write.ID)
-	r.selected = r.selected || step.Choice == revert.Selected
 	r.undated = r.undated || step.Choice == revert.Late && s.Undated() && slices.ContainsFunc(s.Removed, isWholeValue)
 	if step.Choice == revert.Selected {
+		r.startsUndone, r.endsUndone = step.ByUndo, r.endsUndone || step.ByUndo && !r.selected
+		r.selected = true
 		r.selectedMs, r.indirect = max(r.selectedMs, s.AtMs), r.indirect || s.Reconciled()
 	}
 	if step.Choice == revert.Selected && restores && !r.undoer.cancelsOut(s) {
