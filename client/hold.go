@@ -11,11 +11,11 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -220,7 +220,7 @@ func startHold(nc net.Conn, host string, request []byte) (*holdConn, error) {
 	conn.events = json.NewDecoder(resp.Body)
 	first, err := conn.next()
 	switch {
-	case errors.Is(err, ErrNotFound) && strings.Contains(err.Error(), "no such path"):
+	case errors.Is(err, ErrNotFound) && oldmessage.UnknownRoute.In(err):
 		err = fmt.Errorf("%w: the node runs a version that does not support holds; upgrade it", ErrBadRequest)
 	case err == nil && first.Type != "held":
 		err = fmt.Errorf("%w: the address is not a meshkv API (HTTP status %d)", ErrUnavailable, resp.StatusCode)

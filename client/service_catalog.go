@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/memo"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // A ServiceCatalog registers services at one node, and queries the services of the whole
@@ -36,7 +37,7 @@ func (c *Client) Services() ServiceCatalog { return ServicesOf(c) }
 func (c *Client) UpdateMeta(ctx context.Context, changes map[string]string) error {
 	err := c.Services().change(ctx, ServiceCall{Kind: ServiceUpdateMeta, Meta: changes})
 	// An older node rejects the field or, if there are no changes, the kind of the call.
-	if errors.Is(err, ErrBadRequest) && (strings.Contains(err.Error(), `unknown field "meta"`) || len(changes) == 0) {
+	if errors.Is(err, ErrBadRequest) && (oldmessage.UnknownMeta.In(err) || len(changes) == 0) {
 		return fmt.Errorf("%w: the node cannot change its metadata at run time; upgrade it", ErrNotUpgraded)
 	}
 	return err

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -320,5 +321,5 @@ var errOldServer = fmt.Errorf("%w: the server is older than version 0.3; upgrade
 
 // isTooOld reports whether a step of a restore failed because a server is of version 0.2 or earlier.
 func isTooOld(err error) bool {
-	return errors.Is(err, errOldServer) || errors.Is(err, client.ErrConflict) && strings.Contains(err.Error(), "needs version 0.3 at every server")
+	return errors.Is(err, errOldServer) || errors.Is(err, client.ErrConflict) && oldmessage.ServerBefore03.In(err)
 }

@@ -37,7 +37,7 @@ func TestSearch(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	search, covered, known := newSearch(), make(operator.Coverage), readKnownFailures(t)
+	search, covered := newSearch(), make(operator.Coverage)
 	if *focusOnFiles {
 		search.Focus, search.Probe = filesFeature, operator.Push
 	}
@@ -54,10 +54,6 @@ func TestSearch(t *testing.T) {
 			}
 			if _, err := file.WriteString(run.pairs.String()); err != nil {
 				t.Fatal(err)
-			}
-			if i := slices.IndexFunc(known, func(k knownFailure) bool { return k.matches(run) }); i >= 0 {
-				t.Logf("known failure: %s: %v", known[i].bug, run.violation)
-				return
 			}
 			reportRun(t, run, runFaultPlan)
 		})

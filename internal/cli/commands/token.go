@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/notes"
@@ -214,7 +215,7 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		change.Token = name != localClient && (!known || !hasPermissions) || change.Valid != 0
 	}
 	access, err := c.ChangeAccess(ctx, name, change)
-	if change.Undo && err != nil && strings.Contains(err.Error(), `unknown field "undo"`) {
+	if change.Undo && oldmessage.UnknownUndo.In(err) {
 		err = fmt.Errorf("%w: the server runs version 0.4 or earlier, which has no --undo; use --addr to choose an upgraded one", client.ErrBadRequest)
 	}
 	if _, weak := trust.SuppliedAccessToken(change.Secret); weak == nil && errors.Is(err, client.ErrBadRequest) {

@@ -3,9 +3,9 @@ package redis
 import (
 	"errors"
 	"strconv"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // Members of version 0.2 and earlier have no operations for changing an expiry or for
@@ -17,7 +17,7 @@ import (
 // one of its verbs. Such an update has no effect.
 func needsUpgrade(err error) bool {
 	// The second case is an update that this node forwarded to an old member.
-	return errors.Is(err, client.ErrNotUpgraded) || errors.Is(err, client.ErrBadRequest) && strings.Contains(err.Error(), "unknown verb")
+	return errors.Is(err, client.ErrNotUpgraded) || errors.Is(err, client.ErrBadRequest) && oldmessage.UnknownVerb.In(err)
 }
 
 // expireByRewriting writes key again with a new expiry.

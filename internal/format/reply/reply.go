@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // Document returns the document in the result of [client.Caller.Call] as a T.
@@ -29,5 +30,5 @@ func IsUnknownOperation(err error) bool {
 	if !errors.Is(err, client.ErrBadRequest) && !errors.Is(err, client.ErrDenied) {
 		return false
 	}
-	return strings.Contains(err.Error(), "does not know") || strings.Contains(err.Error(), "is for nodes of the cluster")
+	return oldmessage.UnknownOperation.In(err) || oldmessage.PeersOnly.In(err)
 }

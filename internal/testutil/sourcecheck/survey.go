@@ -63,7 +63,9 @@ func (s *survey) add(name string, r io.Reader) error {
 		record("the test bed's disk would miss this fsync; use durable.SyncFile", directSyncs(file))
 	}
 	for _, decl := range file.Decls {
-		record("rewording the error would change this code's behavior; use errors.Is or errors.AsType", errorTextUses(decl))
+		if path.Dir(name) != "internal/base/oldmessage" {
+			record("rewording the error would change this code's behavior; use errors.Is or errors.AsType, or package oldmessage", errorTextUses(decl))
+		}
 		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv != nil {
 			receiver, _, _ := strings.Cut(types.ExprString(f.Recv.List[0].Type), "[")
 			s.methods[path.Dir(name)+"."+strings.TrimPrefix(receiver, "*")]++
