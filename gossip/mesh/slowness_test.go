@@ -153,8 +153,8 @@ func TestStarvedNeighborIsNotFlooded(t *testing.T) {
 			return bytes
 		}
 		starved, healthy := -sentTo(5), -sentTo(15)
-		for i := 6; i < 15; i++ {
-			accuse(nameOf(i), 1<<31, nodes[0], nodes[1])
+		for i := range uint32(27) { // long enough to outlast a dip of the RTT; see below
+			accuse(nameOf(6+int(i%9)), 1<<31+i, nodes[0], nodes[1])
 			time.Sleep(time.Second)
 		}
 		starved, healthy = starved+sentTo(5), healthy+sentTo(15)

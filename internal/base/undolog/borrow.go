@@ -69,9 +69,9 @@ func (b *borrower) read(ctx context.Context, node string) error {
 		}
 		for i := range slices.Backward(records) {
 			r := &records[i]
-			nextMs = min(nextMs, r.at) // the lender's clock may have been set back
-			r.at = nextMs
-			if !r.timely() || r.empty() {
+			misdated := r.at > nextMs+lateMs // the lender's clock has been set back since
+			nextMs = min(nextMs, r.at)
+			if misdated || !r.timely() || r.empty() {
 				continue
 			}
 			if r.at <= b.own.missedSinceMs && b.own.timely.covers(r) {

@@ -51,6 +51,15 @@ type Coverage struct {
 	Delayed bool
 }
 
+// MissedWrites reports whether some write of the period has arrived late, or only by anti-entropy.
+func (c Coverage) MissedWrites() bool { return c.Repaired > 0 || c.Delayed }
+
+// MissedWrites is [Coverage.MissedWrites] for a query that has not been read yet.
+func (l *Log) MissedWrites(ctx context.Context, q Query) (bool, error) {
+	c, err := l.coverage(ctx, q)
+	return c.MissedWrites(), err
+}
+
 // coverage returns the coverage of q. Call it after reading the records, which may be evicted or
 // found damaged meanwhile.
 func (l *Log) coverage(ctx context.Context, q Query) (c Coverage, err error) {

@@ -185,7 +185,7 @@ func (a *app) notePlan(p transfer.Plan) {
 func noteMissedWrites(w io.Writer, p transfer.Plan, o transfer.UndoOptions) {
 	noteOtherKeepers(w, p.Node, p.OtherNodes)
 	if len(p.OtherNodes) > 0 && p.Late > 0 {
-		fmt.Fprintln(w, "meshkv: the changes that those nodes date before --since stay in effect; if a clock was wrong, --late selects all changes by their arrival")
+		fmt.Fprintln(w, "meshkv: the changes that those nodes date before --since stay in effect; if a clock was wrong, --late reverts them too, including the correct ones")
 	}
 	switch keys := p.Indirect(); {
 	case o.Request.Rollback && p.Late > 0:

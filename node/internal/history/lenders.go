@@ -68,13 +68,19 @@ func (r *reader) mayBorrow() bool {
 	return r.call.Op == client.OpChangesSince
 }
 
-// missedWrites reports whether some write of the period has reached this node late, or only by anti-entropy.
-func (r *reader) missedWrites() bool { return r.coverage.Repaired > 0 || r.coverage.Delayed }
+// mayHaveReadMore reports whether the undo that has made s may have read a history which r does not.
+func (r *reader) mayHaveReadMore(s *undolog.Step) bool {
+	if !r.mayBorrow() {
+		return false
+	}
+	keeper := r.source.Writer(s.Writer)
+	return strings.Contains(s.Author.Client, mergedMark+"+undo-") || keeper != r.Node && !slices.Contains(r.call.Past.OtherKeepers, keeper)
+}
 
 // offerLenders sets r.OtherKeepers if r is a first page that their histories may improve. It also measures their
 // clocks, which a request for a piece takes too long for.
 func (k *Keeper) offerLenders(ctx context.Context, r *reader) {
-	if r.start.Node != "" || r.query.Lenders != nil || r.call.Op == client.OpUndo || !r.mayBorrow() || !r.missedWrites() {
+	if r.start.Node != "" || r.query.Lenders != nil || r.call.Op == client.OpUndo || !r.mayBorrow() || !r.coverage.MissedWrites() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)

@@ -7,12 +7,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
-	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -38,13 +38,14 @@ func isUndo(name string) bool {
 // the same way, so no plan crosses the wire, and a client cannot have arbitrary cells written.
 type undoer struct {
 	*reader
-	keeper  *Keeper
-	result  undo.Result
-	request *undo.Request // in result
-	sinceMs int64         // the time of the oldest change to select
-	keys    []plannedKey
-	large   *largeKey // the last of keys, if the page writes only a part of it
-	consul  consulUndo
+	keeper         *Keeper
+	result         undo.Result
+	request        *undo.Request // in result
+	sinceMs        int64         // the time of the oldest change to select
+	keys           []plannedKey
+	large          *largeKey // the last of keys, if the page writes only a part of it
+	consul         consulUndo
+	missedInPeriod func() (bool, error) // as in coverage, which is set only at the end of the page
 	// spansRemoval is true if the period reaches back to a removed keyspace with the same name. Any change
 	// that creates a value before the last restore has ended may then be a restore that the history has not marked.
 	spansRemoval bool
@@ -53,8 +54,8 @@ type undoer struct {
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
 	repair.Write
-	strong strongKey
-	steps  stepNotes
+	strong   strongKey
+	indirect bool // see stepNotes
 }
 
 // undo fills the page of r.
@@ -80,6 +81,7 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 		u.spansRemoval = !agedOut && k.reusesName(idOf(r.log))
 	}
 	r.query.AtMs, r.query.Exact = r.start.AtMs-1, u.request.OneKey
+	u.missedInPeriod = sync.OnceValues(func() (bool, error) { return r.log.MissedWrites(ctx, r.query) })
 	if u.continues && u.request.Counters == nil {
 		r.query.Predecessor = r.removed
 	}
@@ -158,30 +160,12 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 		}
 		return true, nil
 	})
-	u.spareUndone()
 	if i := slices.IndexFunc(u.coverage.Gaps, func(g undolog.Gap) bool { return g.ToMs >= u.sinceMs }); u.request.Rollback && i >= 0 {
 		return errNoHistory(u.call.Keyspace, "at node "+u.Node+", "+u.coverage.Gap)
 	} else if u.request.Rollback {
 		u.Gap, u.Gaps = "", nil
 	}
 	return err
-}
-
-// spareUndone keeps a repeated undo from reverting the first one, if that may have read a history which is out of reach now.
-// This history then lacks the restored value, or even starts the key with the undo's write.
-func (u *undoer) spareUndone() {
-	if !u.mayBorrow() || !u.missedWrites() || u.request.Client != "" {
-		return
-	}
-	unreachable := len(u.unreachable()) > 0
-	for i := range u.keys {
-		k := &u.keys[i]
-		recreated := k.steps.startsUndone && k.Action == undo.Delete
-		if k.Action != "" && k.steps.endsUndone && (k.steps.indirect || recreated && unreachable) {
-			k.Skip(undo.Undone)
-			delete(u.consul.fields, consulmount.Field(k.Key))
-		}
-	}
 }
 
 // planKey also reports whether the key has a selected change.
@@ -223,8 +207,14 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	if k.Skipped == undo.Bound && !k.Exists && k.Want.Deadline > u.Now.UnixMilli() { // the table may have more specific advice
 		k.Skipped = cmp.Or(k.WantOwner.Obstacle(source, managed.Create), k.Skipped)
 	}
+	if err == nil && u.request.Client == "" && r.lacksHistoryOfUndo(k.Action) {
+		var missed bool
+		if missed, err = u.missedInPeriod(); missed {
+			k.Skip(undo.Undone)
+		}
+	}
 	u.result.AtStart += r.atStart
-	k.steps = r.stepNotes
+	k.indirect = r.indirect
 	if k.Action != "" {
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
@@ -260,7 +250,7 @@ func (u *undoer) list(executed bool) {
 					listed.CurrentValue, listed.ThenValue = have, want
 				}
 			}
-			listed.Indirect = k.steps.indirect && !u.request.Rollback && u.missedWrites()
+			listed.Indirect = k.indirect && !u.request.Rollback && u.coverage.MissedWrites()
 			u.result.Keys = append(u.result.Keys, listed)
 			if k.Want.Kind == crdt.KindCounter && u.keeper.cfg.Level() < protocol.CounterRepairs {
 				u.result.PlainCounters = true

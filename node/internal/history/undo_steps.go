@@ -8,6 +8,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/model/revert"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // A stepReader presents the changes of one key to the planner, and notes what the result says
@@ -19,16 +20,16 @@ type stepReader struct {
 }
 
 type stepNotes struct {
-	selected                 bool  // some change is selected
-	written                  bool  // an earlier pass of this undo has written the key
-	afterRemoval             bool  // some change may be the restore of a removed keyspace
-	undated                  bool  // a late delete without a time has removed a value; see stepReader.step
-	indirect                 bool  // a selected change has come from anti-entropy, and so may hide values that were overwritten meanwhile
-	startsUndone, endsUndone bool  // an undo has made the oldest selected change, and the newest
-	selectedMs               int64 // the time of the newest selected change
-	atStart                  int   // see undo.Result, also for the other fields
-	restores                 int
-	restoredMs               int64
+	selected                   bool  // some change is selected
+	written                    bool  // an earlier pass of this undo has written the key
+	afterRemoval               bool  // some change may be the restore of a removed keyspace
+	undated                    bool  // a late delete without a time has removed a value; see stepReader.step
+	indirect                   bool  // a selected change has come from anti-entropy, and so may hide values that were overwritten meanwhile
+	startsForeign, endsForeign bool  // an undo that may have read another history has made the oldest selected change, and the newest
+	selectedMs                 int64 // the time of the newest selected change
+	atStart                    int   // see undo.Result, also for the other fields
+	restores                   int
+	restoredMs                 int64
 }
 
 func (r *stepReader) cells(cells []*crdt.Cell) []*crdt.Cell {
@@ -69,7 +70,8 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	r.written = r.written || strings.HasSuffix(s.Author.Client, "undo-"+r.undoer.request.Write.ID)
 	r.undated = r.undated || step.Choice == revert.Late && s.Undated() && slices.ContainsFunc(s.Removed, isWholeValue)
 	if step.Choice == revert.Selected {
-		r.startsUndone, r.endsUndone = step.ByUndo, r.endsUndone || step.ByUndo && !r.selected
+		foreign := step.ByUndo && r.undoer.mayHaveReadMore(s)
+		r.startsForeign, r.endsForeign = foreign, r.endsForeign || foreign && !r.selected
 		r.selected = true
 		r.selectedMs, r.indirect = max(r.selectedMs, s.AtMs), r.indirect || s.Reconciled()
 	}
@@ -78,6 +80,12 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 		r.restoredMs = max(r.restoredMs, s.AtMs)
 	}
 	return step, true
+}
+
+// lacksHistoryOfUndo reports whether the action may revert an earlier undo only because that has read a history which is
+// out of reach now. This history then lacks the restored value, or even starts the key with the undo's write.
+func (n *stepNotes) lacksHistoryOfUndo(action undo.Action) bool {
+	return action != "" && n.endsForeign && (n.indirect || n.startsForeign && action == undo.Delete)
 }
 
 // isWholeValue reports whether c belongs to a value that is reverted as a whole.

@@ -12,9 +12,15 @@ import (
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
+// mergedMark is in the name of an undo that has read several histories.
+const mergedMark = "merged"
+
 // withOwnName returns a context whose writes the history records under a name that only this undo has.
 func (u *undoer) withOwnName(ctx context.Context) context.Context {
 	by := author.Of(ctx)
+	if u.query.Lenders != nil {
+		by.Client += "+" + mergedMark
+	}
 	by.Client = strings.TrimPrefix(by.Client+"+undo-"+u.request.Write.ID, "+")
 	u.result.Client = by.Client
 	return author.With(ctx, by)

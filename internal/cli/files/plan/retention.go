@@ -18,8 +18,8 @@ type Retention struct {
 // DefaultRetention is the retention of the meshkv command.
 var DefaultRetention = Retention{Pushes: 10, Repeats: 200, Grace: 10 * time.Minute}
 
-// erasureLife is how long a push with Erased stays, for the hosts that are away.
-const erasureLife = 30 * 24 * time.Hour
+// ErasureLife is how long a push with Erased stays, for the hosts that are away.
+const ErasureLife = 30 * 24 * time.Hour
 
 // Split divides the history into the pushes that stay, and those to delete.
 //
@@ -31,7 +31,7 @@ func (r Retention) Split(h History, hosts []Host, now time.Time) (keep, drop His
 	for _, p := range h {
 		justDisplaced := r.Protects(time.UnixMilli(max(p.TimeMs, successorMs)), now)
 		inUse := p.StateAt(now) == Staged || isLive(p, hosts)
-		erasing := p.Erased != "" && now.Sub(time.UnixMilli(p.TimeMs)) < erasureLife
+		erasing := p.Erased != "" && now.Sub(time.UnixMilli(p.TimeMs)) < ErasureLife
 		if recent[p.ID] || erasing || justDisplaced || inUse {
 			keep = append(keep, p)
 		} else {
