@@ -40,7 +40,7 @@ type Checkpoint struct {
 }
 
 // An Age holds two hybrid timestamps: that of the oldest state from which a state derives through checkpoints, and
-// that of its own newest write. It is zero for a value from a file.
+// that of its own newest write. It is zero for a value from a file, or the maximum if that repair knows nothing of the counter.
 type Age [2]uint64
 
 // winner returns the checkpoint in effect. c must have one.

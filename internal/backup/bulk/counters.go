@@ -86,7 +86,7 @@ func (s *counters) open(ctx context.Context) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case err != nil: // the history is off, no keeper answers, or it runs version 0.5 or earlier
+	case err != nil: // no keeper answers, or it runs version 0.5 or earlier
 		s.warn(ctx)
 		return nil
 	}
@@ -119,7 +119,7 @@ func (s *counters) warn(ctx context.Context) {
 	}
 	if len(away) > 0 {
 		s.merger.Conn.Notef("warning: %s: the history is unavailable or incomplete, so a deleted counter may end up too high if %s has added to it while unreachable; "+
-			"to correct that, repeat the command once all nodes are back; a restore then needs --wins backup", s.merger.Name(), strings.Join(away, " or "))
+			"check the counters once all nodes are back, and correct a wrong one with 'meshkv counter add'", s.merger.Name(), strings.Join(away, " or "))
 	}
 }
 

@@ -145,6 +145,10 @@ func (sc *scan) sortChanges(ctx context.Context, from *Cursor, n int, live Live)
 		var position Position
 		for step, ok := t.Back(); ok; step, ok = t.Back() {
 			before, largeBefore := t.sample()
+			if len(step.Added) == 0 && sc.query.Lenders != nil { // a concurrent delete may have put the cells back
+				removed := setOf(step.Removed)
+				after = slices.DeleteFunc(after, func(c *crdt.Cell) bool { return removed[c.Dot] != nil })
+			}
 			position = sc.listPosition(&step, position)
 			cursor := Cursor{position, t.Key}
 			var flags uint64

@@ -58,7 +58,7 @@ type mergedStep struct {
 }
 
 // merge returns the steps of a key after atMs, as if every write had arrived in time. In the result, each cell is
-// added and removed at most once, and in that order. All lists are oldest first. Borrowed steps must be timely, and
+// added at most once, and before it is removed. All lists are oldest first. Borrowed steps must be timely, and
 // may precede atMs.
 //
 // A cell belongs to a timely step if there is one. The own steps keep the rest, so the result always leads to the live cells.
@@ -75,7 +75,7 @@ func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64) []Step {
 	steps := slices.Concat(timely, untimely)
 	adders := divideAdded(steps)
 	slices.SortStableFunc(timely, func(a, b *mergedStep) int { return compareRemovers(&a.Step, &b.Step, atMs) })
-	removers := divideRemoved(slices.Concat(timely, untimely))
+	removers := divideRemoved(slices.Concat(timely, untimely), atMs)
 
 	var result []Step
 	var order func(*mergedStep)
@@ -198,17 +198,22 @@ func compareRemovers(a, b *Step, atMs int64) int {
 }
 
 // divideRemoved leaves each removed cell to the first step that has it, and returns those steps.
-func divideRemoved(steps []*mergedStep) map[crdt.Dot]*mergedStep {
+//
+// Concurrent deletes in the period all keep the cell, so an undo restores it only if it selects them all.
+func divideRemoved(steps []*mergedStep, atMs int64) map[crdt.Dot]*mergedStep {
 	removers := make(map[crdt.Dot]*mergedStep)
 	for _, s := range steps {
 		s.Removed = slices.DeleteFunc(s.Removed, func(c *crdt.Cell) bool {
 			first := removers[c.Dot]
 			if first == nil {
 				removers[c.Dot] = s
-			} else if n := len(s.after); first != s && (n == 0 || s.after[n-1] != first) {
+				return false
+			}
+			if n := len(s.after); first != s && (n == 0 || s.after[n-1] != first) {
 				s.after = append(s.after, first)
 			}
-			return first != nil
+			concurrentDelete := len(s.Added) == 0 && s.timely() && first.AtMs > atMs && first.Author.Node != s.Author.Node
+			return !concurrentDelete
 		})
 	}
 	return removers

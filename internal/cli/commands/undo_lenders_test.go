@@ -3,6 +3,7 @@ package commands
 import (
 	"fmt"
 	"math/rand/v2"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -265,5 +266,64 @@ func TestRepeatedUndoWithoutLender(t *testing.T) {
 		s.expect(undo, codeOK, `(?s)skip +k .*an earlier undo.*skip +new .*an earlier undo`)
 		s.values("k=good new=good")
 		s.expect(undo+" --late", codeOK, "1 put, 1 deleted")
+	})
+}
+
+// One side deletes by mistake what the other deletes on purpose.
+func TestUndoOfOneOfTwoDeletes(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		bad, good := shell{bed, all[0]}, shell{bed, all[2]}
+		bad.do("put ks/before v", "put ks/after v", "put ks/other v", "set add ks/set before after other")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.split()
+		since := pause()
+		good.do("del ks/before", "set rm ks/set before")
+		bad.do("del --prefix ks/ --yes")
+		good.do("del ks/after", "set rm ks/set after")
+		bed.heal(all)
+		for _, keeper := range []string{"a3", "a1"} {
+			bad.expect("history ks/after --since "+since+"@"+keeper, codeOK, `(?s)after +a3 +v +.none.*after +a1 +v +.none`)
+			bad.expect("undo ks --dry-run --node a1 --since "+since+"@"+keeper, codeOK, "2 would be put")
+		}
+		bad.do("undo ks --node a1 --since " + since)
+		bad.expect("ls ks -o raw", codeOK, "^other\nset\n$")
+		bad.expect("set ls ks/set -o raw", codeOK, "^other\n$")
+	})
+}
+
+// One side undoes the delete of a counter, and a side without a history restores it from a file.
+func TestCounterRestoredWithoutHistory(t *testing.T) {
+	for name, shape := range map[string]nodetest.Shape{"not yet": {Agents: 5}, "never": withoutHistoryAt(5, "a4", "a5")} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(shape)
+				s, other, file := shell{bed, all[0]}, shell{bed, all[4]}, filepath.Join(t.TempDir(), "backup")
+				s.do("counter add ks/n 100", "put ks/a 1", "backup "+file)
+				since := pause()
+				s.do("del ks/n")
+				nodetest.Settle(time.Minute)
+				bed.cutOff("a4", "a1", "a2", "a3")
+				bed.cutOff("a5", "a1", "a2", "a3")
+				nodetest.Settle(11 * time.Second)
+				other.do("restore " + file + " --keyspaces ks --wins missing")
+				s.do("undo ks --since "+since, "counter add ks/n 1")
+				other.do("counter add ks/n 10")
+				bed.heal(all)
+				s.expect("counter get ks/n", codeOK, "^111\n$")
+			})
+		})
+	}
+}
+
+// The restore of a removed keyspace brings along the mistake of a node that was cut off.
+func TestUndoListsLateWriteOfRemovedKeyspace(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		until := pause()
+		heal()
+		nodetest.Settle(30 * time.Second)
+		remover.do("keyspace restore ks")
+		nodetest.Settle(10 * time.Second)
+		remover.expect("undo ks --dry-run --since 1h --until "+until, codeOK, `skip +changed .*restored`)
 	})
 }

@@ -2,6 +2,7 @@ package revert
 
 import (
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -60,6 +61,9 @@ func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.Removed, n
 	p.Want = Value{Kind: crdt.KindCounter, Number: want.N, Deadline: want.Deadline, incremented: have.incremented}
 	if have.equal(p.Want) && !have.overflows {
 		return p
+	}
+	if !p.Exists && len(removed.Cleared) == 0 { // a concurrent undo may know the deleted adds, which would count on top of this value
+		p.Want.asOf = reversal.Age{math.MaxUint64, math.MaxUint64}
 	}
 	u := unit{live: live, target: []*crdt.Cell{{Key: string(want.Key)}}, removedAdds: removed}
 	if p.Edit, p.Skipped = u.edit(have, p.Want, nowMs); p.Skipped == "" {

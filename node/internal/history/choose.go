@@ -33,10 +33,24 @@ func (k *Keeper) Call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 		return client.Past{}, err
 	case p.start.Node != "" && p.start.Node != k.cfg.Name && (!fromPeer || k.cfg.Strong.Exists(c.Keyspace)):
 		return k.ask(ctx, p.start.Node, c) // the cursor refers to that node's log
+	case setsCounters(c) && c.Past.Node == k.cfg.Name && k.lacksHistory(c.Keyspace):
+		err = k.setCountersAlone(ctx, c, p)
+		return p.Past, err
 	case fromPeer || p.start.Node != "":
 		err = k.read(ctx, c, p)
 		return p.Past, err
 	}
+	past, err := k.readBest(ctx, c)
+	if err != nil && ctx.Err() == nil && setsCounters(c) && c.Past.Node == "" && k.lacksHistory(c.Keyspace) {
+		// Even without a history, this node can write a repair that merges with a concurrent one.
+		err = k.setCountersAlone(ctx, c, p)
+		return p.Past, err
+	}
+	return past, err
+}
+
+// readBest returns the best answer of the keepers of an eventual keyspace.
+func (k *Keeper) readBest(ctx context.Context, c *client.Call) (client.Past, error) {
 	if _, exists := k.cfg.Replicas.Life(c.Keyspace); !exists {
 		return client.Past{}, k.cfg.Replicas.MissingError(c.Keyspace)
 	}

@@ -16,6 +16,31 @@ import (
 	"github.com/meshkv/meshkv/internal/reversal"
 )
 
+// setsCounters reports whether c has undo.Counters.
+func setsCounters(c *client.Call) bool {
+	isUndo := c.Op == client.OpPlanUndo || c.Op == client.OpUndo
+	return isUndo && c.Past != nil && c.Past.Undo != nil && c.Past.Undo.Counters != nil
+}
+
+// lacksHistory reports whether this node replicates an eventual keyspace, but does not keep its history.
+func (k *Keeper) lacksHistory(keyspace string) bool {
+	r := k.cfg.Replicas.Get(keyspace)
+	return r != nil && r.Serves() && r.Keyspace.Undo().Log() == nil && !k.cfg.Strong.Exists(keyspace)
+}
+
+// setCountersAlone is setCounters for a node without a history, which knows no deleted totals.
+func (k *Keeper) setCountersAlone(ctx context.Context, c *client.Call, p *page) error {
+	replica, writes := k.cfg.Replicas.Get(c.Keyspace), c.Op == client.OpUndo
+	if replica == nil {
+		return k.cfg.Replicas.MissingError(c.Keyspace)
+	}
+	r := &reader{page: p, call: c, replica: replica, source: replica.Keyspace.Undo()}
+	u := &undoer{reader: r, keeper: k, result: undo.Result{Request: *c.Past.Undo}}
+	u.request, r.Undo = &u.result.Request, &u.result
+	u.request.Pinned, p.start.Skip, p.Gap = true, historyDone, "node "+k.cfg.Name+" does not keep the history"
+	return u.setCounters(ctx, writes)
+}
+
 // setCounters answers a request with undo.Counters. The result lists each key that it has written or
 // skipped. A plan only selects the node.
 func (u *undoer) setCounters(ctx context.Context, writes bool) error {

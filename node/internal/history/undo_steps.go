@@ -53,7 +53,7 @@ func (r *stepReader) step(s *undolog.Step) (revert.Step, bool) {
 	if r.undated && s.Reconciled() && step.Choice == revert.Selected {
 		step.Choice = revert.Late
 	}
-	step.Matches = step.Choice == revert.Neutral && r.undoer.match(s) != revert.Unselected
+	step.Matches = step.Choice == revert.Neutral && r.undoer.request.Only != undo.Delete // the restore may have added a late write, by anyone and from any time
 	return step, true
 }
 
