@@ -1,6 +1,10 @@
 package trust
 
-import "fmt"
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+)
 
 // belongsInBackup reports whether records with this subject are saved in backups.
 // Records about CAs and about the key that encrypts UDP packets are not, because the
@@ -33,8 +37,8 @@ func (s *Store) Backup() (records []*Record) {
 // keeps the saved version and revocation count, and the caller must merge it. It is nil
 // if the store already has the saved record or a newer one.
 //
-// The result own is true if the saved record was signed by a CA that the store trusts.
-// Otherwise, the result depends on the kind of record:
+// The result own is true if the saved record was signed by a CA that the store trusts, or by
+// one that a has replaced in routine rotations. Otherwise, the result depends on the kind of record:
 //
 //   - A client is restored without its access tokens, and only if the store has no
 //     record of that client.
@@ -45,7 +49,7 @@ func (s *Store) Reissue(a *Authority, saved *Record) (r *Record, own bool, err e
 		return nil, false, fmt.Errorf("%w: the backup is damaged or was modified: a backup holds no records about %v, so this record cannot be restored", ErrRecord, saved.About)
 	}
 	stmt, present := saved.Statement, s.latest(saved.About, saved.Name)
-	by := s.authority(saved.Signer)
+	by := cmp.Or(s.authority(saved.Signer), a.renewedFrom(saved.Signer))
 	if own = by != nil; own {
 		if err := saved.verify(by); err != nil {
 			return nil, own, err
@@ -63,4 +67,20 @@ func (s *Store) Reissue(a *Authority, saved *Record) (r *Record, own bool, err e
 	}
 	r, err = a.sign(stmt)
 	return r, own, err
+}
+
+// renewedFrom returns the certificate of an earlier CA, or nil if there is none with that hash, or if
+// its key or a later one may have been stolen.
+func (a *Authority) renewedFrom(earlier KeyHash) *x509.Certificate {
+	successor := a.cert
+	for _, cert := range a.predecessors {
+		if isApart(successor) {
+			break
+		}
+		if HashOf(cert) == earlier {
+			return cert
+		}
+		successor = cert
+	}
+	return nil
 }

@@ -3,6 +3,7 @@ package trust
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 )
@@ -49,5 +50,30 @@ func TestBackupHoldsNoSecrets(t *testing.T) {
 	forged.signature = packets.signature
 	if _, _, err := NewStore(a.Certificate()).Reissue(a, &forged); !errors.Is(err, ErrSignature) {
 		t.Errorf("a wrong signature: got %v, want ErrSignature", err)
+	}
+}
+
+// An access token survives a routine rotation between the backup and the restore, but not a theft.
+func TestRestoreAfterRotation(t *testing.T) {
+	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	first, err := NewAuthority(1, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	saved, err := NewStore(first.Certificate()).Change(first, Statement{About: AboutClient, Name: "web", Credentials: []Credential{{Secret: Fingerprint{1}}}}, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, thefts := range [][]bool{{false}, {false, false}, {true}, {true, false}, {false, true}} {
+		a := first
+		for _, apart := range thefts {
+			if a, err = a.Successor(now, apart); err != nil {
+				t.Fatal(err)
+			}
+		}
+		r, own, err := NewStore(a.Certificate()).Reissue(a, saved.Proof())
+		if want := !slices.Contains(thefts, true); err != nil || own != want || (len(r.Credentials) > 0) != want {
+			t.Errorf("thefts %v: got %v, %v, %v; want the token to be kept: %v", thefts, r, own, err, want)
+		}
 	}
 }

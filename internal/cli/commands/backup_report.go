@@ -102,8 +102,7 @@ func securityLine(s *client.RestoredSecurity, would string) string {
 	}
 	// OtherCA means that the backup was taken under a different CA, so restored clients
 	// need new access tokens. Warn only if clients were actually restored: a cluster that
-	// rotated its CA after the backup also sees OtherCA, but it still has its clients, and
-	// their tokens stay valid.
+	// has replaced a stolen CA after the backup also sees OtherCA, but it still has its clients.
 	if s.OtherCA && s.Clients > 0 {
 		text += "; the backup is from another CA, so the restored clients need new access tokens ('meshkv token NAME')"
 	}

@@ -3,12 +3,15 @@ package commands
 import (
 	"context"
 	"fmt"
+	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 func (a *app) caRotateCommand() *cobra.Command {
@@ -42,6 +45,9 @@ func (a *app) caRotateCommand() *cobra.Command {
 				if step == client.AuthorityReplace && a.output == formatTable {
 					return a.printRotationSteps(ctx, c)
 				}
+				if finish {
+					noteLockedOut(ctx, a.stderr, c)
+				}
 				return a.printDone(map[string]any{"done": step}, step, text)
 			})
 		},
@@ -49,6 +55,20 @@ func (a *app) caRotateCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&renew, "renew", false, "let all nodes renew their certificates automatically; use it only if no key was stolen")
 	cmd.Flags().BoolVar(&finish, "finish", false, "complete a rotation by retiring the old CA")
 	return a.clientFlags(cmd)
+}
+
+// noteLockedOut names the members that a finished rotation could not check.
+func noteLockedOut(ctx context.Context, w io.Writer, c administrator) {
+	members, _ := c.Members(ctx) // the rotation has succeeded anyway
+	var down []string
+	for _, m := range members {
+		if m.Status == client.MemberFailed {
+			down = append(down, display.Printable(m.Name))
+		}
+	}
+	if len(down) > 0 {
+		fmt.Fprintf(w, "meshkv: warning: down, and locked out unless they have a new certificate already: %s; before you start such a node, run 'meshkv join' on it with a new join token\n", strings.Join(down, ", "))
+	}
 }
 
 // printRotationSteps prints what the operator must do before a compromised CA can be

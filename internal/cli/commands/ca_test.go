@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -114,6 +115,23 @@ func TestRotate(t *testing.T) {
 		if r := bed.meshkv("ca", "export", "--data-dir", two.dir); r.code != codeNotFound || r.stdout != "" {
 			t.Errorf("ca export on a plain member: got %+v", r)
 		}
+	})
+}
+
+func TestNodeThatHasMissedRotationSaysSo(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		one := bed.startSecured("host-1")
+		two := bed.newAgent("host-2", one.joinLine())
+		two.start().awaitAlive(2)
+		nodetest.Settle(10 * time.Second)
+		two.stop()
+		one.awaitStatus("host-2", client.MemberFailed)
+		bed.must("ca", "rotate", "--renew", "--addr", one.socket())
+		nodetest.Settle(10 * time.Second)
+		bed.meshkv("ca", "rotate", "--finish", "--addr", one.socket()).expect(t, codeOK, "new certificate already: host-2")
+		two.start()
+		nodetest.Settle(time.Minute)
+		bed.meshkv("doctor", "--addr", two.socket()).expect(t, codeError, "CA was rotated while host-2 was down")
 	})
 }
 

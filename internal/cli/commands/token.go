@@ -28,6 +28,7 @@ import (
 type administrator interface {
 	ChangeAccess(ctx context.Context, name string, change client.AccessChange) (client.Access, error)
 	Clients(ctx context.Context) ([]client.Access, error)
+	Members(ctx context.Context) ([]client.Member, error)
 	RemoveClient(ctx context.Context, name string) error
 	RevokeNode(ctx context.Context, name string) error
 	ForceRevokeNode(ctx context.Context, name string) error

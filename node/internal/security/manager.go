@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/health"
@@ -19,7 +20,8 @@ import (
 type Manager struct {
 	*Credentials
 
-	cluster Cluster
+	cluster   Cluster
+	lockedOut atomic.Bool // see watchLockout
 
 	mu        sync.Mutex        // protects exchanges
 	exchanges []*RecordExchange // one for each encrypted link
@@ -55,6 +57,7 @@ func (m *Manager) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.replicateRecords(ctx) })
 	wg.Go(func() { m.renewLoop(ctx) })
+	wg.Go(func() { m.watchLockout(ctx) })
 	wg.Go(func() { m.serveEnrollments(ctx) })
 	if m.opts.Server || m.vault.ID().Kind == trust.Server {
 		wg.Go(func() { m.evictRevoked(ctx) })

@@ -37,7 +37,7 @@ func (m *Manager) renewLoop(ctx context.Context) {
 	// longer has an issue date in the future. This happens only once.
 	outdated := terms.Addr != addr.Addr() || peers.Postdated(m.vault.Issued().UnixMilli(), m.vault.Now()) || !slices.Equal(m.certNames(), terms.Names)
 	outdated = outdated || m.lacksCertAddr()
-	delay, warned := renewRetryDelay, false
+	delay, warned, failing := renewRetryDelay, false, false
 	for {
 		addrChanged := m.cluster.Mesh.AddrChanged()
 		if current, _ := netip.ParseAddrPort(m.cluster.Mesh.Addr()); current != addr {
@@ -48,6 +48,10 @@ func (m *Manager) renewLoop(ctx context.Context) {
 		if outdated || due || nextCA != nil {
 			upgrading := m.dependsOnOldServers() // the last old server may be upgraded during the renewal
 			err := m.renew(ctx, addr.Addr(), nextCA)
+			if err != nil && !failing {
+				delay = renewRetryDelay
+			}
+			failing = err != nil
 			switch {
 			case ctx.Err() != nil:
 				return

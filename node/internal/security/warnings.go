@@ -93,6 +93,13 @@ func (m *Manager) replacementWarnings() []problem.Problem {
 		ownReplaced = records.Replaced(own)
 		inProgress = slices.ContainsFunc(records.Authorities(), func(a *x509.Certificate) bool { return records.Replaced(trust.HashOf(a)) })
 	})
+	if m.lockedOut.Load() {
+		return []problem.Problem{{
+			Code:  problem.CAReplacement,
+			Cause: "the cluster's CA was rotated while this node was down, so the other nodes, which are running, reject its certificate",
+			Fix:   "stop this agent, and run the command that 'meshkv join-token' prints on a server (add --server for a server); the node keeps its data",
+		}}
+	}
 	if ownReplaced {
 		return []problem.Problem{{
 			Code:  problem.CAReplacement,
