@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
 	"slices"
 
@@ -52,14 +54,14 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 		errs = append(errs, optnames.Original(err)) // recover the error text that names CLI flags instead of Go fields
 	}
 
-	// Do not test the endpoints' ports if an agent is already running in this data
-	// directory, because that agent has bound them.
-	if len(errs) > 0 || s.Durability != "memory" && node.InUse(s.DataDir) {
+	if len(errs) > 0 {
 		return warnings, errs
 	}
+	// An agent that is already running in this data directory has bound the ports, perhaps with more privileges.
+	running := s.Durability != "memory" && node.InUse(s.DataDir)
 	for _, listen := range []func(System, *Settings) (*endpoint, error){listenEtcd, listenRedis, listenConsul, listenDNS} {
 		e, err := listen(o.System, s)
-		if err != nil {
+		if bound := errors.Is(err, node.ErrAddrInUse) || errors.Is(err, fs.ErrPermission); err != nil && !(running && bound) {
 			errs = append(errs, err)
 		}
 		e.close()

@@ -64,13 +64,17 @@ func TestAgentCheck(t *testing.T) {
 	})
 }
 
-// agent --check accepts the settings of an agent that is already running.
+// agent --check accepts the settings of an agent that is already running, but still validates them.
 func TestAgentCheckWhileRunning(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		a := bed.newAgent("host-1").start()
-		if r := a.sys.command("agent", "--check", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http).run(); r.code != codeOK {
-			t.Errorf("code %d\n%s%s", r.code, r.stdout, r.stderr)
+		a := bed.newAgent("host-1")
+		dns := a.sys.machine.Host.Addr(8600)
+		a.withFlags("--dns", dns).start()
+		check := func(dns string) result {
+			return a.sys.command("agent", "--check", "--insecure", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http, "--dns", dns).run()
 		}
+		check(dns).expect(t, codeOK, "can start")
+		check("8600").expect(t, codeUsage, "use HOST:PORT")
 	})
 }
 
