@@ -257,7 +257,10 @@ func (r *registry) recordOf(e *entry, latest bool) *record {
 	if e.bridged != nil {
 		rec.Checks = append(rec.Checks, e.bridged.results()...)
 	} else if e.Service.ID == "" {
-		rec.Checks = append(rec.Checks, r.bridgedChecks...)
+		own := rec.Checks // a check with the same ID replaces Consul's, as a service does
+		rec.Checks = append(rec.Checks, filter(r.bridgedChecks, func(bridged *client.CheckResult) bool {
+			return !slices.ContainsFunc(own, func(c client.CheckResult) bool { return BridgedPrefix+c.ID == bridged.ID })
+		})...)
 	}
 	if e.Maintenance {
 		result := client.CheckResult{ID: serviceMaintenancePrefix + e.Service.ID, Name: "Service Maintenance Mode", Type: client.CheckTypeMaintenance, Notes: e.Reason, Status: client.CheckCritical}

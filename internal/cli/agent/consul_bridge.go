@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -54,7 +55,11 @@ func (a *Agent) startBridge(ctx context.Context, consul *consulclient.Client) {
 	if consul == nil {
 		return
 	}
-	follower := consulbridge.NewFollower(a.node, consul, a.settings.Datacenter)
+	own := consulbridge.Settings{Datacenter: a.settings.Datacenter, DNSOnlyPassing: a.settings.DNS.OnlyPassing}
+	if a.settings.DNS.Addr != "" {
+		own.DNSDomain = cmp.Or(a.settings.DNS.Domain, "consul")
+	}
+	follower := consulbridge.NewFollower(a.node, consul, own)
 	ctx, cancel := context.WithTimeout(ctx, firstReadTimeout)
 	defer cancel()
 	follower.Step(ctx)

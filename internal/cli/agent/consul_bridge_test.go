@@ -183,6 +183,29 @@ func TestBridgeReportsOtherDatacenter(t *testing.T) {
 	})
 }
 
+func TestBridgeReportsOtherDNSSettings(t *testing.T) {
+	runBridged(t, false, func(t *testing.T, h *bridgedHost) {
+		for want, dns := range map[string]DNSSettings{"": {}, `its Consul agent has "consul"`: {Domain: "corp"}, "only_passing is false": {OnlyPassing: true}} {
+			h.stop()
+			dns.Addr = "127.0.0.1:8600"
+			h.options.Settings.DNS = dns
+			h.start()
+			h.expectProblem(want)
+		}
+	})
+}
+
+// A check of the node that has moved to meshkv replaces Consul's, whose last result stays while Consul is down.
+func TestOwnNodeCheckReplacesBridgedOne(t *testing.T) {
+	runBridged(t, false, func(t *testing.T, h *bridgedHost) {
+		h.consul.SetNodeCheck("disk", client.CheckCritical)
+		h.expect(5*time.Second, "web-1=passing", "web-1=critical")
+		h.must(h.catalog().RegisterCheck(t.Context(), "", client.HealthCheck{ID: "disk", Name: "disk", TTL: time.Hour, Status: client.CheckPassing}, nil))
+		time.Sleep(time.Second)
+		h.expect(5*time.Second, "web-1=passing")
+	})
+}
+
 func TestBridgeRecovers(t *testing.T) {
 	runBridged(t, false, func(t *testing.T, h *bridgedHost) {
 		h.consul.SetACL(fakeconsul.DenyAll)

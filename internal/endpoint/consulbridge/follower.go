@@ -46,12 +46,19 @@ type Node interface {
 	ServiceBridge() services.Bridge
 }
 
+// Settings are those of the meshkv agent that should equal the Consul agent's.
+type Settings struct {
+	Datacenter     string
+	DNSDomain      string // empty if the agent serves no DNS
+	DNSOnlyPassing bool
+}
+
 // A Follower publishes the services of a Consul agent as a node's. It is not safe for concurrent use.
 type Follower struct {
 	poller
-	catalog    client.ServiceCatalog
-	bridge     services.Bridge
-	datacenter string // of the meshkv agent
+	catalog client.ServiceCatalog
+	bridge  services.Bridge
+	own     Settings
 
 	agent              consulclient.Agent
 	address            string // of the Consul node, or empty if the meshkv node has the same
@@ -60,8 +67,8 @@ type Follower struct {
 }
 
 // NewFollower returns a follower that has not read the agent yet.
-func NewFollower(n Node, consul *consulclient.Client, datacenter string) *Follower {
-	return &Follower{poller: poller{consul: consul}, catalog: n.Services(), bridge: n.ServiceBridge(), datacenter: datacenter}
+func NewFollower(n Node, consul *consulclient.Client, own Settings) *Follower {
+	return &Follower{poller: poller{consul: consul}, catalog: n.Services(), bridge: n.ServiceBridge(), own: own}
 }
 
 // Run calls Step until ctx is done.
@@ -148,12 +155,27 @@ func (f *Follower) verify(ctx context.Context) error {
 	if f.address == local.Nodes[0].Address {
 		f.address = ""
 	}
-	var cause string
-	if theirs := agent.Config.Datacenter; !strings.EqualFold(theirs, f.datacenter) {
-		cause = fmt.Sprintf("this node has the datacenter %q, but its Consul agent has %q, so queries that name the latter fail", f.datacenter, theirs)
-	}
-	f.bridge.Report("datacenter", cause, "set --datacenter to Consul's")
+	f.compareSettings(agent)
 	return nil
+}
+
+// compareSettings reports the settings with which clients would get other answers than from Consul.
+func (f *Follower) compareSettings(theirs consulclient.Agent) {
+	report := func(setting string, differs bool, format string, args ...any) {
+		var cause string
+		if differs {
+			cause = fmt.Sprintf(format, args...)
+		}
+		f.bridge.Report(setting, cause, "set --"+setting+" to Consul's")
+	}
+	report("datacenter", !strings.EqualFold(theirs.Config.Datacenter, f.own.Datacenter),
+		"this node has the datacenter %q, but its Consul agent has %q, so queries that name the latter fail", f.own.Datacenter, theirs.Config.Datacenter)
+	ours, domain := strings.Trim(f.own.DNSDomain, "."), strings.Trim(theirs.DebugConfig.DNSDomain, ".")
+	report("dns-domain", ours != "" && domain != "" && !strings.EqualFold(ours, domain),
+		"this node has the DNS domain %q, but its Consul agent has %q, so queries for the latter fail", ours, domain)
+	onlyPassing := theirs.DebugConfig.DNSOnlyPassing
+	report("dns-only-passing", ours != "" && onlyPassing != nil && *onlyPassing != f.own.DNSOnlyPassing,
+		"this node and its Consul agent disagree on whether DNS omits the instances with a warning; Consul's only_passing is %t", !f.own.DNSOnlyPassing)
 }
 
 func fixFor(err error) string {

@@ -85,6 +85,11 @@ func (a *Agent) SetCheck(id string, status client.CheckStatus, output string) {
 	})
 }
 
+// SetNodeCheck adds or changes a check of the node.
+func (a *Agent) SetNodeCheck(id string, status client.CheckStatus) {
+	a.locked(func() { a.checks[id] = consulclient.Check{CheckID: id, Status: status} })
+}
+
 // SetMaintenance drains an instance, or the node if id is empty, or ends that.
 func (a *Agent) SetMaintenance(id string, on bool) {
 	check := consulclient.Check{CheckID: "_service_maintenance:" + id, ServiceID: id, Status: client.CheckCritical}
@@ -208,6 +213,7 @@ func (a *Agent) read(path string) (result any, status int) {
 	case path == "self":
 		var self consulclient.Agent
 		self.Config.NodeName, self.Config.Datacenter, self.Member.Addr = a.name, "dc1", a.address
+		self.DebugConfig.DNSDomain, self.DebugConfig.DNSOnlyPassing = "consul.", new(false)
 		return self, http.StatusOK
 	}
 	return nil, http.StatusNotFound

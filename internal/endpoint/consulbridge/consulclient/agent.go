@@ -57,6 +57,11 @@ type TTLCheck struct {
 type Agent struct {
 	Config struct{ NodeName, Datacenter, Revision string }
 	Member struct{ Addr string }
+	// DebugConfig is not a stable interface of Consul, so its fields may be missing.
+	DebugConfig struct {
+		DNSDomain      string
+		DNSOnlyPassing *bool
+	}
 }
 
 // ErrNotConsul means that meshkv's own endpoint has answered in place of a Consul agent.
