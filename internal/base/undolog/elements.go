@@ -26,7 +26,9 @@ type Elements struct {
 // the cells at the time of the query, except for the elements, which the result has.
 func (t *Timeline) Split(ctx context.Context, see func(Step)) (*Elements, error) {
 	t.scan.sorter.merge() // returns to the key's first item
+	keeps := t.Keeps
 	*t = t.scan.timeline(t.Key, t.Live, t.allGaps)
+	t.Keeps = keeps
 	t.split, t.cells, t.byDot = true, make(cellSet), make([]*crdt.Cell, 0, len(t.Live))
 	for _, c := range t.Live {
 		if isElement(c) {

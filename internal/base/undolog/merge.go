@@ -34,7 +34,7 @@ func (t *Timeline) mergeBorrowed() {
 	slices.Reverse(borrowed)
 	t.merged = own
 	if size <= maxMergedBytes {
-		t.merged = merge(own, borrowed, t.Live, t.scan.query.AtMs)
+		t.merged = merge(own, borrowed, t.Live, t.scan.query.AtMs, t.Keeps)
 	}
 }
 
@@ -54,15 +54,17 @@ func (s *Step) timely() bool { return s.Author.Node != "" && s.recordDelay <= la
 type mergedStep struct {
 	Step
 	after   []*mergedStep // the concurrent steps that have taken some of its removed cells
+	twins   []Step        // the concurrent deletes of its removed cells
+	rank    int           // see claimRank
 	ordered bool
 }
 
 // merge returns the steps of a key after atMs, as if every write had arrived in time. In the result, each cell is
 // added at most once, and before it is removed. All lists are oldest first. Borrowed steps must be timely, and
-// may precede atMs.
+// may precede atMs. keeps is [Timeline.Keeps].
 //
 // A cell belongs to a timely step if there is one. The own steps keep the rest, so the result always leads to the live cells.
-func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64) []Step {
+func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64, keeps func(*Step) bool) []Step {
 	predate(borrowed, own, live, atMs)
 	var timely, untimely []*mergedStep
 	for _, s := range slices.Concat(own, anchored(borrowed, own, live, atMs)) {
@@ -74,8 +76,11 @@ func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64) []Step {
 	}
 	steps := slices.Concat(timely, untimely)
 	adders := divideAdded(steps)
-	slices.SortStableFunc(timely, func(a, b *mergedStep) int { return compareRemovers(&a.Step, &b.Step, atMs) })
-	removers := divideRemoved(slices.Concat(timely, untimely), atMs)
+	for _, s := range timely {
+		s.rank = claimRank(&s.Step, atMs, keeps)
+	}
+	slices.SortStableFunc(timely, func(a, b *mergedStep) int { return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.AtMs, b.AtMs)) })
+	removers := divideRemoved(slices.Concat(timely, untimely), keeps == nil)
 
 	var result []Step
 	var order func(*mergedStep)
@@ -91,9 +96,11 @@ func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64) []Step {
 			order(earlier)
 		}
 		s.Added = slices.DeleteFunc(s.Added, func(dot crdt.Dot) bool { return removers[dot] != nil && removers[dot].AtMs <= atMs })
-		if len(s.Added)+len(s.Removed) > 0 {
-			s.Position = Position{firstSegment, len(result)}
-			result = append(result, s.Step)
+		for _, step := range slices.Concat([]Step{s.Step}, s.twins) {
+			if len(step.Added)+len(step.Removed) > 0 {
+				step.Position = Position{firstSegment, len(result)}
+				result = append(result, step)
+			}
 		}
 	}
 	slices.SortStableFunc(steps, func(a, b *mergedStep) int { return cmp.Compare(a.AtMs, b.AtMs) })
@@ -182,25 +189,24 @@ func divideAdded(steps []*mergedStep) map[crdt.Dot]*mergedStep {
 	return adders
 }
 
-// compareRemovers orders concurrent steps by their claim to a cell that both have removed. A step before the period comes
-// first, so the cell never returns. A delete has lost to a concurrent put, and so counts as the earlier one.
-func compareRemovers(a, b *Step, atMs int64) int {
-	rank := func(s *Step) int {
-		switch {
-		case s.AtMs <= atMs:
-			return 0
-		case len(s.Added) == 0:
-			return 1
-		}
-		return 2
+// claimRank orders concurrent steps by their claim to a cell that both have removed. The cell must not return if a step
+// before the period has removed it, or a delete that stays in effect. A delete has lost to a concurrent put, and so precedes it.
+func claimRank(s *Step, atMs int64, keeps func(*Step) bool) int {
+	switch {
+	case s.AtMs <= atMs:
+		return 0
+	case len(s.Added) > 0:
+		return 3
+	case keeps != nil && keeps(s):
+		return 1
 	}
-	return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.AtMs, b.AtMs))
+	return 2
 }
 
 // divideRemoved leaves each removed cell to the first step that has it, and returns those steps.
 //
-// Concurrent deletes in the period all keep the cell, so an undo restores it only if it selects them all.
-func divideRemoved(steps []*mergedStep, atMs int64) map[crdt.Dot]*mergedStep {
+// With twins, a concurrent delete of the cell directly follows that step, so that a list of changes has both.
+func divideRemoved(steps []*mergedStep, twins bool) map[crdt.Dot]*mergedStep {
 	removers := make(map[crdt.Dot]*mergedStep)
 	for _, s := range steps {
 		s.Removed = slices.DeleteFunc(s.Removed, func(c *crdt.Cell) bool {
@@ -209,11 +215,19 @@ func divideRemoved(steps []*mergedStep, atMs int64) map[crdt.Dot]*mergedStep {
 				removers[c.Dot] = s
 				return false
 			}
-			if n := len(s.after); first != s && (n == 0 || s.after[n-1] != first) {
+			isNew := first != s && (len(s.after) == 0 || s.after[len(s.after)-1] != first)
+			if isNew {
 				s.after = append(s.after, first)
 			}
-			concurrentDelete := len(s.Added) == 0 && s.timely() && first.AtMs > atMs && first.Author.Node != s.Author.Node
-			return !concurrentDelete
+			if twins && len(s.Added) == 0 && s.timely() && first.Author.Node != s.Author.Node {
+				if isNew {
+					first.twins = append(first.twins, s.Step)
+					first.twins[len(first.twins)-1].Removed = nil
+				}
+				twin := &first.twins[len(first.twins)-1]
+				twin.Removed = append(twin.Removed, c)
+			}
+			return true
 		})
 	}
 	return removers

@@ -73,6 +73,9 @@ func stepOf(p Position, r *record) Step {
 type Timeline struct {
 	Key  string
 	Live []*crdt.Cell // in no particular order; must not be modified
+	// Keeps reports whether an undo leaves a step in effect. It matters only with Query.Lenders, and must be
+	// set before the first step is read.
+	Keeps func(*Step) bool
 
 	scan    *scan
 	allGaps []Gap // oldest first

@@ -292,6 +292,25 @@ func TestUndoOfOneOfTwoDeletes(t *testing.T) {
 	})
 }
 
+// Each side writes again after its delete of the same value.
+func TestUndoOfOneOfTwoDeletesAmongWrites(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 4})
+		bad, good := shell{bed, all[0]}, shell{bed, all[2]}
+		bad.do("put ks/first v", "put ks/second v", "counter add ks/n 100")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.split()
+		since := pause()
+		good.do("del ks/first", "put ks/first good", "del ks/first", "del ks/n", "counter add ks/n 5")
+		bad.do("del ks/first", "del ks/n", "del ks/second", "put ks/second bad")
+		good.do("del ks/second")
+		bed.heal(all)
+		bad.do("undo ks --merge --node a1 --since " + since)
+		bad.expect("ls ks -o raw", codeOK, "^n\n$")
+		bad.expect("counter get ks/n", codeOK, "^5\n$")
+	})
+}
+
 // One side undoes the delete of a counter, and a side without a history restores it from a file.
 func TestCounterRestoredWithoutHistory(t *testing.T) {
 	for name, shape := range map[string]nodetest.Shape{"not yet": {Agents: 5}, "never": withoutHistoryAt(5, "a4", "a5")} {
@@ -306,7 +325,11 @@ func TestCounterRestoredWithoutHistory(t *testing.T) {
 				bed.cutOff("a4", "a1", "a2", "a3")
 				bed.cutOff("a5", "a1", "a2", "a3")
 				nodetest.Settle(11 * time.Second)
-				other.do("restore " + file + " --keyspaces ks --wins missing")
+				if name == "never" {
+					other.do("counter add ks/n 7", "restore "+file+" --keyspaces ks --wins backup")
+				} else {
+					other.do("restore " + file + " --keyspaces ks --wins missing")
+				}
 				s.do("undo ks --since "+since, "counter add ks/n 1")
 				other.do("counter add ks/n 10")
 				bed.heal(all)

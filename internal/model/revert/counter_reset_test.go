@@ -24,7 +24,7 @@ func (r *replica) rollBack(kept int) Plan {
 // restore sets the counter to a value from a file.
 func (r *replica) restore(n int64) Plan {
 	live := r.Cells().ByKey(key)
-	p := ToCounter(undo.Counter{Key: []byte(key), N: n}, live, RemovedAdds(live, slices.Values(r.steps)), r.nowMs)
+	p := ToCounter(undo.Counter{Key: []byte(key), N: n}, live, RemovedAdds(live, slices.Values(r.steps)), false, r.nowMs)
 	if p.Action != "" {
 		r.apply(p.Edit)
 	}

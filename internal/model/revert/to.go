@@ -54,15 +54,15 @@ func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Remo
 	return removed
 }
 
-// ToCounter is like [To] for a counter whose cells are known.
-func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.Removed, nowMs int64) Plan {
+// ToCounter is like [To] for a counter whose cells are known. partial is true if removed may lack a recent delete.
+func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.Removed, partial bool, nowMs int64) Plan {
 	have := valueOf(live, nowMs, false)
 	p := Plan{Have: have, Exists: have.Kind != 0}
 	p.Want = Value{Kind: crdt.KindCounter, Number: want.N, Deadline: want.Deadline, incremented: have.incremented}
 	if have.equal(p.Want) && !have.overflows {
 		return p
 	}
-	if !p.Exists && len(removed.Cleared) == 0 { // a concurrent undo may know the deleted adds, which would count on top of this value
+	if (partial || !p.Exists) && len(removed.Cleared) == 0 { // a concurrent undo may know the deleted adds, which would count on top of this value
 		p.Want.asOf = reversal.Age{math.MaxUint64, math.MaxUint64}
 	}
 	u := unit{live: live, target: []*crdt.Cell{{Key: string(want.Key)}}, removedAdds: removed}

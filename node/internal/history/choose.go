@@ -41,7 +41,7 @@ func (k *Keeper) Call(ctx context.Context, c *client.Call, fromPeer bool) (clien
 		return p.Past, err
 	}
 	past, err := k.readBest(ctx, c)
-	if err != nil && ctx.Err() == nil && setsCounters(c) && c.Past.Node == "" && k.lacksHistory(c.Keyspace) {
+	if err != nil && ctx.Err() == nil && c.Op == client.OpPlanUndo && setsCounters(c) && c.Past.Node == "" && k.lacksHistory(c.Keyspace) {
 		// Even without a history, this node can write a repair that merges with a concurrent one.
 		err = k.setCountersAlone(ctx, c, p)
 		return p.Past, err

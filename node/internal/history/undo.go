@@ -173,6 +173,7 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	source := managed.Repair{Source: managed.History, NXKeys: u.request.NXKeys}
 	k.Key, k.strong.repair = t.Key, source
 	r := stepReader{undoer: u}
+	t.Keeps = u.keeps
 	if u.space != nil {
 		r.convert = k.strong.convert
 	}

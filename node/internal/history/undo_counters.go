@@ -57,8 +57,13 @@ func (u *undoer) setCounters(ctx context.Context, writes bool) error {
 	if err != nil {
 		return err
 	}
+	partial := u.log == nil
+	if !partial {
+		reach, _ := u.log.Reach()
+		partial = !reach.Whole && !reach.Trimmed // the node has not inherited the earlier history yet
+	}
 	plan := func(w *repair.Write) {
-		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), removed[w.Key], u.Now.UnixMilli())
+		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), removed[w.Key], partial, u.Now.UnixMilli())
 		w.Owner = managed.ClassifyEventual(w.Key)
 		w.Protect(managed.Repair{Source: managed.File})
 		if counters.OnlyMissing && w.Exists {

@@ -50,6 +50,9 @@ func (u *undoer) choose(s *undolog.Step) revert.Choice {
 	return revert.Neutral
 }
 
+// keeps implements undolog.Timeline.Keeps.
+func (u *undoer) keeps(s *undolog.Step) bool { return u.choose(s) != revert.Selected }
+
 // match is like choose, but takes s for an ordinary write.
 func (u *undoer) match(s *undolog.Step) revert.Choice {
 	q, action := u.request, undo.Put
