@@ -6,9 +6,13 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net"
 	"slices"
+	"strconv"
+	"syscall"
 
 	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -57,14 +61,54 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	if len(errs) > 0 {
 		return warnings, errs
 	}
-	// An agent that is already running in this data directory has bound the ports, perhaps with more privileges.
-	running := s.Durability != "memory" && node.InUse(s.DataDir)
+	if s.Durability != "memory" && node.InUse(s.DataDir) {
+		o.System = besideAgent{o.System}
+	}
 	for _, listen := range []func(System, *Settings) (*endpoint, error){listenEtcd, listenRedis, listenConsul, listenDNS} {
 		e, err := listen(o.System, s)
-		if bound := errors.Is(err, node.ErrAddrInUse) || errors.Is(err, fs.ErrPermission); err != nil && !(running && bound) {
+		if err != nil {
 			errs = append(errs, err)
 		}
 		e.close()
 	}
 	return warnings, errs
 }
+
+// besideAgent is the System for a check of an agent that is running. That agent has bound its ports, perhaps with more
+// privileges, so another port of the same host stands in for each.
+type besideAgent struct{ System }
+
+func isTaken(err error) bool {
+	return oserr.Is(err, syscall.EADDRINUSE) || errors.Is(err, fs.ErrPermission)
+}
+
+func (sys besideAgent) Listen(addr string) (net.Listener, error) {
+	l, err := sys.System.Listen(addr)
+	if !isTaken(err) {
+		return l, err
+	}
+	host, port, _ := net.SplitHostPort(addr) // Listen has parsed it
+	if l, err = sys.System.Listen(net.JoinHostPort(host, "0")); err != nil {
+		return nil, err
+	}
+	bound := *l.Addr().(*net.TCPAddr)
+	bound.Port, _ = strconv.Atoi(port) // 0 for the name of a service
+	return standIn{l, &bound}, nil
+}
+
+func (sys besideAgent) ListenUDP(addr string) (net.PacketConn, error) {
+	conn, err := sys.System.ListenUDP(addr)
+	if !isTaken(err) {
+		return conn, err
+	}
+	host, _, _ := net.SplitHostPort(addr) // ListenUDP has parsed it
+	return sys.System.ListenUDP(net.JoinHostPort(host, "0"))
+}
+
+// A standIn is a listener that reports another address than its own.
+type standIn struct {
+	net.Listener
+	addr net.Addr
+}
+
+func (l standIn) Addr() net.Addr { return l.addr }

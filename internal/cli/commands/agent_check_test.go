@@ -70,11 +70,12 @@ func TestAgentCheckWhileRunning(t *testing.T) {
 		a := bed.newAgent("host-1")
 		dns := a.sys.machine.Host.Addr(8600)
 		a.withFlags("--dns", dns).start()
-		check := func(dns string) result {
-			return a.sys.command("agent", "--check", "--insecure", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http, "--dns", dns).run()
+		check := func(flags ...string) result {
+			return a.sys.command(append([]string{"agent", "--check", "--insecure", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http, "--dns"}, flags...)...).run()
 		}
 		check(dns).expect(t, codeOK, "can start")
 		check("8600").expect(t, codeUsage, "use HOST:PORT")
+		check(dns, "--dns-forward", dns).expect(t, codeUsage, "own DNS endpoint")
 	})
 }
 
