@@ -7,28 +7,36 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/trust"
 )
 
 const (
-	// lockoutInterval is how often a node that reaches no server checks whether the cluster has a new CA.
-	lockoutInterval  = 10 * time.Second
-	maxLockoutProbes = 3 // in each interval
+	// A node that reaches no server checks whether the cluster has a new CA, with a delay between these.
+	minLockoutDelay, maxLockoutDelay = 10 * time.Second, 10 * time.Minute
+	maxLockoutProbes                 = 3 // in each check
 )
 
 // watchLockout sets m.lockedOut until ctx is done. A node that was down for a whole rotation of the CA
 // never receives its records, and to the mesh, its peers look as if they had failed.
 func (m *Manager) watchLockout(ctx context.Context) {
-	for wait.Sleep(ctx, lockoutInterval) == nil {
-		var servers []*peers.Member
-		if len(m.ServerAddrs()) == 0 {
-			servers = slices.DeleteFunc(slices.Clone(m.cluster.Directory.View().Others()), func(member *peers.Member) bool { return !member.IsServer() || member.Left() })
+	var delay time.Duration
+	var due time.Time
+	for wait.Sleep(ctx, minLockoutDelay) == nil {
+		switch {
+		case len(m.ServerAddrs()) > 0:
+			m.lockedOut.Store(false)
+			delay, due = 0, time.Time{}
+		case !m.lockedOut.Load() && !time.Now().Before(due): // a server audits each probe as a failed join
+			servers := slices.DeleteFunc(slices.Clone(m.cluster.Directory.View().Others()), func(member *peers.Member) bool { return !member.IsServer() || member.Left() })
 			rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
+			probed := servers[:min(len(servers), maxLockoutProbes)]
+			m.lockedOut.Store(slices.ContainsFunc(probed, func(server *peers.Member) bool { return m.hasLaterCA(ctx, server.Addr) }))
+			delay = backoff.Next(delay, minLockoutDelay, maxLockoutDelay)
+			due = time.Now().Add(delay)
 		}
-		probed := servers[:min(len(servers), maxLockoutProbes)]
-		m.lockedOut.Store(slices.ContainsFunc(probed, func(server *peers.Member) bool { return m.hasLaterCA(ctx, server.Addr) }))
 	}
 }
 
