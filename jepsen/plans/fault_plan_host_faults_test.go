@@ -89,6 +89,7 @@ func (r *faultRun) restartIfAsked(s operator.Step, n *managedNode) {
 func (r *faultRun) crash(nodes ...*managedNode) {
 	if r.anyDiskFaulty() {
 		r.allowLoss()
+		r.crashedOnFaultyDisk = true
 	}
 	r.historyAtRisk = true
 	r.kill(nodes...)

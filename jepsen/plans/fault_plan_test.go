@@ -109,18 +109,19 @@ type faultRun struct {
 	nextChurn time.Time      // when the next agent is replaced
 	lasting   *fault         // the fault that endLastingFault must end, or nil
 
-	features        []*feature
-	hosts           map[*managedNode]*host
-	services        map[*managedNode]services
-	serial          int // of the features' latest write
-	lastFailedWrite time.Time
-	copied          operator.Values // the values that are also in another keyspace, where erasing spares them
-	unverified      []operator.Step // the steps that the next check of the features judges
-	saved           *savePoint      // nil if there is none, or the history no longer reaches it
-	mistake         *mistake        // nil if there is none to undo
-	removed         string          // the keyspace that is removed and not restored yet, if any
-	historyAtRisk   bool            // the history may have a gap after the save point
-	clockWasWrong   bool
+	features            []*feature
+	hosts               map[*managedNode]*host
+	services            map[*managedNode]services
+	serial              int // of the features' latest write
+	lastFailedWrite     time.Time
+	copied              operator.Values // the values that are also in another keyspace, where erasing spares them
+	unverified          []operator.Step // the steps that the next check of the features judges
+	saved               *savePoint      // nil if there is none, or the history no longer reaches it
+	mistake             *mistake        // nil if there is none to undo
+	removed             string          // the keyspace that is removed and not restored yet, if any
+	historyAtRisk       bool            // the history may have a gap after the save point
+	clockWasWrong       bool
+	crashedOnFaultyDisk bool
 }
 
 // runFaultPlan is like runPlan, for a fault plan.

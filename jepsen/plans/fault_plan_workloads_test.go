@@ -197,7 +197,9 @@ func (r *faultRun) checkHistories(t *testing.T) *operator.Violation {
 		if err != nil {
 			t.Fatal(err)
 		}
-		switch v := j.Check(ops); v.Answer() {
+		v := j.Check(ops)
+		v.Anomalies = slices.DeleteFunc(v.Anomalies, func(a check.Anomaly) bool { return a.Kind == workload.HealthReset && r.crashedOnFaultyDisk })
+		switch v.Answer() {
 		case check.Fail:
 			for _, o := range ops {
 				if slices.Contains(v.Anomalies[0].Ops, o.Index) {

@@ -11,6 +11,10 @@ import (
 	"github.com/meshkv/meshkv/jepsen/history"
 )
 
+// HealthReset is the kind of anomaly in which a restart has made an instance critical. The manual allows that if the
+// node's disk was full or hung.
+const HealthReset = "health reset"
+
 // A serviceChange is a change to an instance that may have taken effect.
 type serviceChange struct {
 	*history.Op
@@ -127,7 +131,11 @@ func checkFinalCatalog(v *check.Verdict, read catalogRead, changes map[string][]
 			allowed = append(allowed, "")
 		}
 		if got := read.Instances[id]; !slices.Contains(allowed, got) {
-			v.AddAnomaly("not as it was", []int{read.Index}, "%s reports instance %s as %q, want one of %q", read.Node, id, got, allowed)
+			kind := "not as it was"
+			if got == client.CheckCritical && changes[id][len(changes[id])-1].Pid != pid {
+				kind = HealthReset
+			}
+			v.AddAnomaly(kind, []int{read.Index}, "%s reports instance %s as %q, want one of %q", read.Node, id, got, allowed)
 		}
 	}
 }
