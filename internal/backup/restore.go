@@ -117,7 +117,7 @@ func verify(input io.ReaderAt, name string) (*File, error) {
 	case errors.As(err, &corrupt) && corrupt.At == 0:
 		return nil, fmt.Errorf("%s is empty, and nothing was changed; pass a file that 'meshkv backup' has written (kubectl exec and docker exec forward stdin only with -i)", name)
 	case errors.As(err, &corrupt):
-		return nil, fmt.Errorf("%s is corrupt, and nothing was changed: %s", name, display.Printable(corrupt.Error()))
+		return nil, fmt.Errorf("%s is corrupt, and nothing was changed: %s; use another copy, or an earlier backup", name, display.Printable(corrupt.Error()))
 	case errors.Is(err, ErrFormat):
 		return nil, fmt.Errorf("%s: %w; use 'meshkv import' for exports and files from other tools", name, err)
 	case err != nil:
@@ -138,7 +138,7 @@ func selectParts(b *File, o *RestoreOptions, r *Report) (parts []*Part, err erro
 	}
 	for _, name := range o.Keyspaces {
 		if !slices.ContainsFunc(b.Parts, func(p *Part) bool { return p.Keyspace.Name == name }) {
-			return nil, fmt.Errorf("%w: the backup has no keyspace %s", client.ErrNotFound, name)
+			return nil, fmt.Errorf("%w: the backup has no keyspace %s; a dry run without a selection lists its keyspaces", client.ErrNotFound, name)
 		}
 	}
 	for _, p := range b.Parts {

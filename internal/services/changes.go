@@ -49,7 +49,7 @@ func (r *registry) findCheck(allow Authorizer, checkID string) (definition, *che
 		d, err := r.find(allow, c.serviceID)
 		return d, c, err
 	}
-	return definition{}, nil, fmt.Errorf("%w: no check with the ID %.60q is registered at node %s", client.ErrNotFound, checkID, r.node)
+	return definition{}, nil, fmt.Errorf("%w: no check with the ID %.60q is registered at node %s (an instance's check is named service:ID by default)", client.ErrNotFound, checkID, r.node)
 }
 
 func errHeld(id string) error {

@@ -20,7 +20,9 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
+	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/node"
+	"github.com/meshkv/meshkv/trust"
 )
 
 const (
@@ -76,6 +78,9 @@ func (a *app) initCommand() *cobra.Command {
 			if authority != "" {
 				if r.authority, err = textfile.ReadFile(authority); err != nil {
 					return usererr.Usagef("--authority: %v", err)
+				}
+				if _, err := trust.ParseAuthority(r.authority); err != nil {
+					return usererr.Usagef("--authority %s: %v; pass a copy of a server's security/authority.pem, which has the CA's private key, unlike a backup or the output of 'meshkv ca show'", display.Printable(authority), err)
 				}
 			}
 			return a.enroll(cmd.Context(), r)
