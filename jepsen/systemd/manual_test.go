@@ -63,7 +63,7 @@ func TestWithoutSystemd(t *testing.T) {
 func TestUnattendedInstallation(t *testing.T) {
 	s := newSite(t, 5)
 	recipe := blocks(t, "guide/unattended.md", "")
-	createCA, onServer, onAgent, wait := "mkdir -p /srv/admin; cd /srv/admin; "+recipe[0], recipe[1], recipe[2], recipe[3]
+	createCA, onServer, onAgent, wait := "mkdir -p ~/admin; cd ~/admin; "+recipe[0], recipe[1], recipe[2], recipe[3]
 	for _, h := range s.hosts {
 		h.install()
 	}
@@ -74,7 +74,7 @@ func TestUnattendedInstallation(t *testing.T) {
 		if h == early || h == late {
 			file, script = "join-token", onAgent
 		}
-		h.run(fmt.Sprintf("cd; mkdir -p ca; cat >ca/%s <<END\n%s\nEND\n%s", file, admin.run("cat /srv/admin/ca/"+file), script))
+		h.run(fmt.Sprintf("cd; mkdir -p ca; cat >ca/%s <<END\n%s\nEND\n%s", file, admin.run("cat ~/admin/ca/"+file), script))
 	}
 
 	setUp(early)

@@ -19,7 +19,7 @@ import (
 )
 
 func TestTutorial(t *testing.T) {
-	steps := manual.AllSteps(t, readDoc(t, "guide/tutorial.md"))
+	steps := manual.AllSteps(t, readGuide(t, "tutorial.md"))
 	runTestbed(t, func(t *testing.T, bed *testbed) { newReader(bed).follow(steps) })
 }
 
@@ -53,7 +53,7 @@ func TestRunbooks(t *testing.T) {
 	}
 	for name, prepare := range situations {
 		t.Run(name, func(t *testing.T) {
-			steps := manual.AllSteps(t, readSection(t, "guide/"+name))
+			steps := manual.AllSteps(t, readGuide(t, name))
 			runTestbed(t, func(t *testing.T, bed *testbed) {
 				r := newReader(bed)
 				r.script("host-1$ sudo meshkv init\n…")
@@ -91,6 +91,31 @@ blue`, "HOST", survivor))
 			})
 		})
 	}
+}
+
+// releasedPlaces says where the manual of 0.5 has the procedures of the guide. jepsen/internal/lastrelease runs
+// these tests on that manual.
+var releasedPlaces = map[string]string{
+	"tutorial.md":                   "tutorial.md",
+	"add-nodes.md":                  "runbooks.md#Grow the cluster",
+	"lost-quorum.md":                "runbooks.md#Recover from a lost quorum",
+	"remove-node.md#":               "runbooks.md#Remove a node",
+	"remove-node.md#Remove servers": "runbooks.md#Shrink the cluster",
+	"replace-server.md":             "runbooks.md#Replace a server",
+	"restore.md":                    "runbooks.md#Restore a backup",
+	"rotate-ca.md":                  "runbooks.md#Rotate the CA",
+	"stuck-lock.md":                 "runbooks.md#Release a stuck lock",
+	"upgrade.md#Rolling restart":    "runbooks.md#Rolling restart",
+	"upgrade.md#Upgrade":            "runbooks.md#Upgrade",
+}
+
+// readGuide is like [readSection] for the pages of the guide.
+func readGuide(t *testing.T, name string) string {
+	t.Helper()
+	if _, err := os.Stat(filepath.Join(checkoutRoot, "docs", "guide")); os.IsNotExist(err) {
+		return readSection(t, releasedPlaces[name])
+	}
+	return readSection(t, "guide/"+name)
 }
 
 // readSection returns a page of the manual, or the section of it that "PAGE#HEADING" names.
