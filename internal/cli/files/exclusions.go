@@ -116,7 +116,7 @@ func (s *syncer) missedPrunedPush(p plan.Push) bool {
 }
 
 func (s *syncer) noteRemoval(name, savedAs string) {
-	s.Logger.Warn("saved a file that the push removes, because a pruned push that this host has missed may have excluded it", "file", name, "saved_as", savedAs)
+	s.Logger.Warn("saved a file that the push removes, because a pruned push that this host has missed may have excluded it; delete the copy if the file is not needed", "file", name, "saved_as", savedAs)
 }
 
 // keptBy returns the files that some of the pushes, newest first, have handed over to the hosts, and that no later

@@ -5,6 +5,7 @@ package livedir
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -68,5 +69,19 @@ func TestErasureCoversExcludedFiles(t *testing.T) {
 	b.want(host, replaced, rest)
 	if all := fmt.Sprint(snapshot(b.top, false)); strings.Contains(all, "secret") {
 		t.Errorf("the host still has the secret: %s", all)
+	}
+}
+
+func TestRemovedFileDoesNotOverwriteItsSavedEdit(t *testing.T) {
+	rest := picture{"y": "644 1"}
+	b := newBed(t, picture{})
+	must(t, errors.Join(b.start(true), b.apply("a", merge(rest, picture{"x": "600 pushed-x"}))))
+	b.write(picture{"x": "600 edited-x"})
+	for _, id := range []string{"b", "c"} { // the first revert restores the pushed contents
+		must(t, b.failReload(Omissions{ID: id, OnRemove: func(string, string) {}}, rest))
+	}
+	saved := fmt.Sprint(snapshot(filepath.Join(b.location, editedPath), false))
+	if !strings.Contains(saved, "edited-x") || !strings.Contains(saved, "pushed-x") {
+		t.Errorf("the host has saved %s, want the edit and the pushed contents", saved)
 	}
 }

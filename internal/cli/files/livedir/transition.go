@@ -246,7 +246,7 @@ func (t *transition) claim(name string) error {
 		}
 		t.discarded(name, saved)
 	case found.isLeaf() && !same && t.mayExclude(name):
-		saved := path.Join(editedPath, cmp.Or(t.current(), "none"), name)
+		saved := path.Join(editedPath, cmp.Or(t.current(), "none")+"-removed", name) // beside any saved edit
 		if err := t.save(t.dir, name, found, saved); err != nil {
 			return err
 		}
