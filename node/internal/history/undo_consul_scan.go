@@ -210,6 +210,7 @@ func fieldOf(c *crdt.Cell) string {
 func (u *undoer) walkKey(ctx context.Context, key string, visit func(*undolog.Timeline)) error {
 	q := undolog.Query{AtMs: u.query.AtMs, Prefix: key, Exact: true, Lenders: u.query.Lenders}
 	_, _, err := u.log.Keys(ctx, q, key, false, u.source, func(t *undolog.Timeline) (bool, error) {
+		t.Keeps = u.keeps
 		visit(t)
 		return true, nil
 	})

@@ -60,7 +60,7 @@ func (u *undoer) setCounters(ctx context.Context, writes bool) error {
 	partial := u.log == nil
 	if !partial {
 		reach, _ := u.log.Reach()
-		partial = !reach.Whole && !reach.Trimmed // the node has not inherited the earlier history yet
+		partial = !reach.Whole && !reach.Trimmed // the log began after the first write, and has not inherited the earlier history
 	}
 	plan := func(w *repair.Write) {
 		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), removed[w.Key], partial, u.Now.UnixMilli())
