@@ -56,7 +56,7 @@ func (s *Store) Reissue(a *Authority, saved *Record) (r *Record, own bool, err e
 		}
 	}
 	switch {
-	case s.authority(saved.Signer) == nil && stmt.About == AboutClient && present != nil: // a retired key must not change a client
+	case !own && stmt.About == AboutClient && present != nil:
 		return nil, own, nil
 	case present != nil && (present.Revocations > stmt.Revocations || present.Revocations == stmt.Revocations && present.Version >= stmt.Version):
 		return nil, own, nil

@@ -77,3 +77,35 @@ func TestRestoreAfterRotation(t *testing.T) {
 		}
 	}
 }
+
+// A later backup corrects an earlier one, even if a routine rotation has followed both.
+func TestSecondRestoreAfterRotationRemovesToken(t *testing.T) {
+	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	first, err := NewAuthority(1, now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, err := first.Successor(now, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lost, rebuilt := NewStore(first.Certificate()), NewStore(next.Certificate())
+	for _, credentials := range [][]Credential{{{Secret: Fingerprint{1}}}, nil} {
+		saved, err := lost.Change(first, Statement{About: AboutClient, Name: "web", Credentials: credentials}, now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		restored, _, err := rebuilt.Reissue(next, saved.Proof())
+		if err != nil || restored == nil {
+			t.Fatalf("restore %v: got %v, %v; want a record", saved, restored, err)
+		}
+		_, errLost := lost.Merge(saved)
+		_, errRebuilt := rebuilt.Merge(restored)
+		if err := errors.Join(errLost, errRebuilt); err != nil {
+			t.Fatal(err)
+		}
+		if _, valid := rebuilt.ClientWith(Fingerprint{1}, now); valid != (credentials != nil) {
+			t.Errorf("after a backup with the credentials %v, the token is valid: %v", credentials, valid)
+		}
+	}
+}

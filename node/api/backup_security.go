@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -59,8 +60,11 @@ func (s *service) restoreSecurity(ctx context.Context, c *client.Call) (client.R
 	var records []*trust.Record
 	for _, old := range saved {
 		var r *trust.Record
-		var own bool
-		v.Trust(func(store *trust.Store) { r, own, err = store.Reissue(authority, old) })
+		var own, trusted bool
+		v.Trust(func(store *trust.Store) {
+			r, own, err = store.Reissue(authority, old)
+			trusted = slices.ContainsFunc(store.Authorities(), func(ca *x509.Certificate) bool { return trust.HashOf(ca) == old.Signer })
+		})
 		if errors.Is(err, trust.ErrFull) {
 			return client.Reply{}, fmt.Errorf("%w: %w", client.ErrFull, err)
 		} else if err != nil {
@@ -75,7 +79,7 @@ func (s *service) restoreSecurity(ctx context.Context, c *client.Call) (client.R
 		case r.About == trust.AboutJoins:
 			done.JoinTokensVoided = true
 		case slices.ContainsFunc(members, func(m client.Member) bool {
-			return m.Name == r.Name && m.Status == client.MemberAlive && (!own || slices.Contains(m.Roles, serverRole))
+			return m.Name == r.Name && m.Status == client.MemberAlive && (!trusted || slices.Contains(m.Roles, serverRole))
 		}):
 			// The backup revokes the name of a running node. Skip the revocation in two
 			// cases:
@@ -83,8 +87,8 @@ func (s *service) restoreSecurity(ctx context.Context, c *client.Call) (client.R
 			//   - The node is a server. Revoking it could cost the cluster its quorum.
 			//     It would also protect nothing, because the server that was originally
 			//     revoked had the CA's key.
-			//   - The backup is from a different CA. The running node then cannot be
-			//     the one that was revoked.
+			//   - The backup is from a different or retired CA. The running node then cannot
+			//     be the one that was revoked.
 			done.SkippedMembers = append(done.SkippedMembers, r.Name)
 			continue
 		default:
