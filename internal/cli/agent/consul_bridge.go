@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -57,7 +56,7 @@ func (a *Agent) startBridge(ctx context.Context, consul *consulclient.Client) {
 	}
 	own := consulbridge.Settings{Datacenter: a.settings.Datacenter, DNSOnlyPassing: a.settings.DNS.OnlyPassing}
 	if a.settings.DNS.Addr != "" {
-		own.DNSDomain = cmp.Or(a.settings.DNS.Domain, "consul")
+		own.DNSDomain = a.settings.dnsDomain()
 	}
 	follower := consulbridge.NewFollower(a.node, consul, own)
 	ctx, cancel := context.WithTimeout(ctx, firstReadTimeout)
