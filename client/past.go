@@ -46,8 +46,8 @@ type PastOptions struct {
 	// Limit is the maximum number of changes in a page of ChangesSince. Default and at most 10,000.
 	Limit int `json:"limit,omitempty"`
 	// OtherKeepers makes ChangesSince also read the histories of these nodes; see [Past.OtherKeepers].
-	// It must be the same for all pages.
-	OtherKeepers []string `json:"other_keepers,omitempty"`
+	// It must be the same for all pages. It is a pointer so that PastOptions remains comparable.
+	OtherKeepers *[]string `json:"other_keepers,omitempty"`
 	// Undo is the argument of OpPlanUndo and OpUndo. It exists for the meshkv command; its type is
 	// not covered by the compatibility promise.
 	Undo *undo.Request `json:"undo,omitempty"`

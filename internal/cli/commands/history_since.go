@@ -164,7 +164,9 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 		a.note("no change matches" + notes.PrefixHint(keyspace, prefix))
 	}
 	a.notePast(page)
-	noteOtherKeepers(a.stderr, page.Node, call.Past.OtherKeepers)
+	if others := call.Past.OtherKeepers; others != nil {
+		noteOtherKeepers(a.stderr, page.Node, *others)
+	}
 	return nil
 }
 

@@ -134,7 +134,10 @@ type undoer struct {
 }
 
 func (u *undoer) call(ctx context.Context, op client.Operation, cursor string) (client.Past, error) {
-	o := &client.PastOptions{Moment: u.since, Cursor: cursor, OtherKeepers: u.others, Undo: &u.request}
+	o := &client.PastOptions{Moment: u.since, Cursor: cursor, Undo: &u.request}
+	if u.others != nil {
+		o.OtherKeepers = new(u.others)
+	}
 	page, err := reply.Document[client.Past](u.Conn.Call(ctx, &client.Call{Op: op, Keyspace: u.Name(), Key: u.Prefix, Past: o}))
 	if reply.IsUnknownOperation(err) {
 		err = errV04

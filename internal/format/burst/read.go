@@ -14,6 +14,6 @@ func Read(ctx context.Context, node client.Caller, call *client.Call) (client.Pa
 	if err != nil || len(page.OtherKeepers) == 0 {
 		return page, err
 	}
-	call.Past.Moment, call.Past.OtherKeepers = client.Moment{At: page.At, Node: page.Node}, page.OtherKeepers
+	call.Past.Moment, call.Past.OtherKeepers = client.Moment{At: page.At, Node: page.Node}, new(page.OtherKeepers)
 	return reply.Document[client.Past](node.Call(ctx, call))
 }

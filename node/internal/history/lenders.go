@@ -44,10 +44,10 @@ func (l lenders) Export(ctx context.Context, node string, below uint64) (undolog
 
 // borrow makes r also read the histories that its call names.
 func (k *Keeper) borrow(r *reader) error {
-	if !r.mayBorrow() || len(r.call.Past.OtherKeepers) == 0 {
+	if !r.mayBorrow() || len(r.lenderNames()) == 0 {
 		return nil
 	}
-	nodes := r.call.Past.OtherKeepers
+	nodes := r.lenderNames()
 	if len(nodes) >= maxKeepers || slices.ContainsFunc(nodes, func(node string) bool { return strings.Contains(node, "\n") }) {
 		return fmt.Errorf("%w: invalid list of other keepers; pass the one that the first page returned", client.ErrBadRequest)
 	}
@@ -74,7 +74,15 @@ func (r *reader) mayHaveReadMore(s *undolog.Step) bool {
 		return false
 	}
 	keeper := r.source.Writer(s.Writer)
-	return strings.Contains(s.Author.Client, mergedMark+"+undo-") || keeper != r.Node && !slices.Contains(r.call.Past.OtherKeepers, keeper)
+	return strings.Contains(s.Author.Client, mergedMark+"+undo-") || keeper != r.Node && !slices.Contains(r.lenderNames(), keeper)
+}
+
+// lenderNames returns the nodes whose histories the call asks to merge.
+func (r *reader) lenderNames() []string {
+	if names := r.call.Past.OtherKeepers; names != nil {
+		return *names
+	}
+	return nil
 }
 
 // offerLenders sets r.OtherKeepers if r is a first page that their histories may improve. It also measures their
