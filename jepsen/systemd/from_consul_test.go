@@ -22,7 +22,9 @@ type migration struct {
 	consul, meshkv *watcher
 }
 
-func (m *migration) section(heading string) []string { return blocks(m.t, "guide/from-consul.md", heading) }
+func (m *migration) section(heading string) []string {
+	return blocks(m.t, "guide/from-consul.md", heading)
+}
 
 // runOn runs a block of the guide on the hosts, one after another.
 func (m *migration) runOn(block string, hosts ...*host) {
