@@ -14,3 +14,9 @@ func TransferTo(g *Group, s Server) {
 // Apply passes cmd to Raft without checking leadership or waiting. It simulates a
 // proposal whose leadership check has just passed.
 func Apply(g *Group, cmd []byte) { g.raft.Apply(cmd, 0) }
+
+// RaiseTerm moves s to the next term with a vote request that reaches no other replica.
+func RaiseTerm(from *Group, s Server) error {
+	req := raft.RequestVoteRequest{RPCHeader: from.appendRequest(0).RPCHeader, Term: from.raft.CurrentTerm() + 1, LeadershipTransfer: true}
+	return from.transport.RequestVote(raft.ServerID(s.ID), raft.ServerAddress(s.Addr), &req, new(raft.RequestVoteResponse))
+}

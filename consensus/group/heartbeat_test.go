@@ -2,9 +2,12 @@ package group_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/meshkv/meshkv/consensus/group"
 )
 
 // separateHeartbeats returns how many heartbeats of the named groups were not
@@ -150,4 +153,26 @@ func TestNoHeartbeatsOfFormerLeader(t *testing.T) {
 			t.Errorf("the former leader sent %d heartbeats", n)
 		}
 	})
+}
+
+// A failed leadership transfer can leave its target in a later term. It must rejoin an idle group without waiting for a write.
+func TestIdleLeaderNoticesLaterTerm(t *testing.T) {
+	for _, coalesced := range []bool{false, true} {
+		t.Run(fmt.Sprint("coalesced ", coalesced), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startCluster(t, 3, []string{"g"}, nil, coalesced)
+				followers := c.without(c.put("g", "a=1"))
+				c.waitConverged("g")
+				time.Sleep(3 * time.Second)
+				ahead := c.servers()[slices.Index(c.nodes, followers[0])]
+				if err := group.RaiseTerm(followers[1].groups["g"], ahead); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(5 * time.Second)
+				if s := mustStatus(t, followers[0].groups["g"]); s.Leader.ID == "" {
+					t.Errorf("the replica in term %d knows no leader", s.Term)
+				}
+			})
+		})
+	}
 }

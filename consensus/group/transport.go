@@ -82,22 +82,30 @@ func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *
 		t.awaitReachable(id)
 		return t.append(id, to, req, resp)
 	}
+	if err := t.heartbeat(id, to, req, resp); err != nil {
+		t.progress.markUnreachable(id, req.Term)
+		return err
+	}
+	if resp.Term > req.Term {
+		// Raft ignores the term in the response to a heartbeat. Let its next empty append through, so that it steps down.
+		t.progress.resetCommit(id, req.Term)
+	}
+	t.progress.markReachable(id)
+	return nil
+}
+
+// heartbeat sends a heartbeat, as a separate RPC if it cannot be coalesced.
+func (t *transport) heartbeat(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if t.sendCoalesced(id, to, req, resp) {
-		t.progress.markReachable(id)
 		return nil
 	}
 	t.progress.beats.Add(1)
 	start := time.Now()
 	err := t.Member.AppendEntries(id, to, req, resp)
-	if err != nil {
-		t.progress.markUnreachable(id, req.Term)
-		return err
-	}
-	if t.heartbeats != nil {
+	if err == nil && t.heartbeats != nil {
 		t.heartbeats.ObserveRoundTrip(string(to), time.Since(start))
 	}
-	t.progress.markReachable(id)
-	return nil
+	return err
 }
 
 // append sends an AppendEntries request that is not a heartbeat.
