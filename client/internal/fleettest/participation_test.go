@@ -158,8 +158,10 @@ func TestGroupOmitsNodeThatIsCutOff(t *testing.T) {
 		requireIdle(t, all[0], time.Minute)
 		awaitOwners(t, 1, all[1:]...)
 
-		// The others keep the keys until the node is prepared to take them back.
+		// The others keep the keys until the node is prepared to take them back. If the node is alive before its
+		// links are up, they see its group key until the delete arrives.
 		c.Net.Heal()
+		nodetest.AwaitConverged(t, workers.Group, machines...)
 		for range 200 {
 			nodetest.Settle(100 * time.Millisecond)
 			if lowest, highest := ownerCounts(all...); lowest == 0 {
