@@ -1,6 +1,6 @@
 // Command repair measures how the cost of import, undo, rollback, restore and "keyspace restore" grows
 // with the data. It runs each at one agent with a memory limit, for two sizes that differ tenfold, and prints
-// the CPU time of the agent and the CLI together.
+// the CPU time of the agent and the CLI together. It also measures an undo that merges the histories of two agents.
 //
 //	make build && go -C bench run ./repair -meshkv ../bin/meshkv
 //
@@ -31,13 +31,27 @@ type dataset struct {
 	line       string // of an export, with a verb for the number of the key or element
 }
 
+// write saves an export of the given size in dir, and returns its path.
+func (d dataset) write(dir string, size int) (string, error) {
+	var lines bytes.Buffer
+	for i := range size {
+		fmt.Fprintf(&lines, d.line+"\n", i)
+	}
+	path := filepath.Join(dir, "export")
+	return path, os.WriteFile(path, lines.Bytes(), 0o600)
+}
+
 var datasets = []dataset{
 	{"eventual keys", "eventual", `{"key":"k/%08d","value":"0123456789abcdef0123456789abcdef"}`},
 	{"strong keys", "strong", `{"key":"k/%08d","value":"0123456789abcdef0123456789abcdef"}`},
 	{"one set", "eventual", `{"verb":"set-add","key":"k/set","path":["%08d"]}`},
 }
 
-var repairs = []string{"import", "undo", "rollback", "restore", "keyspace restore"}
+var repairs = []string{"import", "undo", mergedUndo, "rollback", "restore", "keyspace restore"}
+
+const deleteAll = "del --prefix ks/k/ --yes"
+
+var agentFlags = []string{"--max-memory", "256MiB"}
 
 func main() {
 	log.SetFlags(0)
@@ -61,6 +75,9 @@ func main() {
 			}
 		}
 		for _, name := range repairs {
+			if len(large.cpu[name]) == 0 {
+				continue
+			}
 			a, b := measure.Median(small.cpu[name]), measure.Median(large.cpu[name])
 			fmt.Printf("%s, %s: %.2f s and %.2f s, ratio %.1f\n", d.name, name, a, b, b/a)
 		}
@@ -74,28 +91,31 @@ type results struct {
 	peakMiB float64
 }
 
-// run measures each repair once, in a new cluster.
+// run measures each repair once.
 func (r *results) run(ctx context.Context, binary string, d dataset, size int) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
-	cluster, err := agents.New(ctx, agents.Options{Binary: binary, Agents: 1, Servers: 1, Flags: []string{"--max-memory", "256MiB"}})
+	if err := r.runAlone(ctx, binary, d, size); err != nil || d.mode == "strong" { // every server has all the history
+		return err
+	}
+	return r.runMerged(ctx, binary, d, size)
+}
+
+// runAlone measures the repairs in a new cluster of one agent.
+func (r *results) runAlone(ctx context.Context, binary string, d dataset, size int) error {
+	cluster, err := agents.New(ctx, agents.Options{Binary: binary, Agents: 1, Servers: 1, Flags: agentFlags})
 	if err != nil {
 		return err
 	}
 	defer cluster.Close()
-	var lines bytes.Buffer
-	for i := range size {
-		fmt.Fprintf(&lines, d.line+"\n", i)
-	}
-	export, saved := filepath.Join(cluster.Dir, "export"), filepath.Join(cluster.Dir, "backup")
-	if err := os.WriteFile(export, lines.Bytes(), 0o600); err != nil {
+	export, err := d.write(cluster.Dir, size)
+	if err != nil {
 		return err
 	}
 	if err := cluster.Start(ctx); err != nil {
 		return err
 	}
-	const deleteAll = "del --prefix ks/k/ --yes"
-	agent := cluster.Agents[0]
+	agent, saved := cluster.Agents[0], filepath.Join(cluster.Dir, "backup")
 	for _, step := range []struct{ repair, damage, command string }{
 		{"import", "keyspace create ks --mode " + d.mode, "import ks " + export},
 		{"", "", "backup " + saved},
@@ -116,34 +136,55 @@ func (r *results) run(ctx context.Context, binary string, d dataset, size int) e
 		}
 		r.cpu[step.repair] = append(r.cpu[step.repair], seconds)
 	}
+	return r.notePeak(agent)
+}
+
+func (r *results) notePeak(agent *agents.Agent) error {
 	peak, err := measure.PeakResidentMiB(agent)
 	r.peakMiB = max(r.peakMiB, peak)
 	return err
 }
 
-// cpuOf runs a command, and returns the seconds of CPU time that it and the agent have used. That
-// includes the next second, in which the agent stores the writes.
+// cpuOf runs a command at an agent, and returns its CPU time; see cpuDuring.
 func cpuOf(ctx context.Context, agent *agents.Agent, command string) (float64, error) {
-	before, err := usedCPU(agent)
+	return cpuDuring(ctx, []*agents.Agent{agent}, func() error { return run(ctx, agent, command) })
+}
+
+func run(ctx context.Context, agent *agents.Agent, command string) error {
+	_, err := agent.Run(ctx, append(strings.Fields(command), "--timeout", "2m")...)
+	return err
+}
+
+// cpuDuring returns the seconds of CPU time that the agents and the commands of work have used. That
+// includes the next second, in which the agents store the writes.
+func cpuDuring(ctx context.Context, all []*agents.Agent, work func() error) (float64, error) {
+	before, err := usedCPU(all)
 	if err != nil {
 		return 0, err
 	}
-	if _, err := agent.Run(ctx, append(strings.Fields(command), "--timeout", "2m")...); err != nil {
+	if err := work(); err != nil {
 		return 0, err
 	}
 	if err := wait.Sleep(ctx, time.Second); err != nil {
 		return 0, err
 	}
-	after, err := usedCPU(agent)
+	after, err := usedCPU(all)
 	return (after - before).Seconds(), err
 }
 
-// usedCPU returns the CPU time of the agent, and of the commands that have exited.
-func usedCPU(agent *agents.Agent) (time.Duration, error) {
+// usedCPU returns the CPU time of the agents, and of the commands that have exited.
+func usedCPU(all []*agents.Agent) (time.Duration, error) {
 	var children syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_CHILDREN, &children); err != nil {
 		return 0, err
 	}
-	own, err := measure.CPU(agent)
-	return own + time.Duration(children.Utime.Nano()+children.Stime.Nano()), err
+	total := time.Duration(children.Utime.Nano() + children.Stime.Nano())
+	for _, agent := range all {
+		own, err := measure.CPU(agent)
+		if err != nil {
+			return 0, err
+		}
+		total += own
+	}
+	return total, nil
 }
