@@ -21,7 +21,7 @@ import (
 	strongprogram "github.com/meshkv/meshkv/internal/model/program"
 )
 
-// A consulBed is a single server with a Consul endpoint. Its prefix app/ moves to the keyspace config.
+// A consulBed is an agent with a Consul endpoint. Its prefix app/ moves to the keyspace config.
 type consulBed struct {
 	*testbed
 	t           *testing.T
@@ -30,10 +30,13 @@ type consulBed struct {
 }
 
 func newConsulBed(t *testing.T, bed *testbed, name string) *consulBed {
-	a := bed.newAgent(name)
+	return bed.newAgent(name).withFlags("--server", "--bootstrap-servers", name).startWithConsul()
+}
+
+func (a *testAgent) startWithConsul() *consulBed {
 	at := a.sys.machine.Host.Addr(8500)
-	a.withFlags("--server", "--bootstrap-servers", name, "--consul", at).start()
-	return &consulBed{testbed: bed, t: t, api: a.http, consul: at}
+	a.withFlags("--consul", at).start()
+	return &consulBed{testbed: a.sys.bed, t: a.t, api: a.http, consul: at}
 }
 
 // run runs a command that must succeed, and returns its result.

@@ -5,6 +5,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // An undo or a rollback restores the flags of the keys that it selects, and no others.
@@ -28,6 +31,36 @@ func TestUndoFollowsConsulPrefix(t *testing.T) {
 				b.write("app/db/c=1:6")
 				b.run(command + " " + since)
 				b.want("app/db/a=1:1 app/db/b=1:2 app/db/c=1:3 app/db/d=1:0 app/web=2:9")
+			})
+		})
+	}
+}
+
+// A key that a concurrent delete has removed does not get its flags back, which a native put of the old value would inherit.
+func TestUndoKeepsConcurrentDeleteOfConsulFlags(t *testing.T) {
+	for _, keeper := range []string{"bad", "good"} {
+		t.Run(keeper, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				server := bed.newAgent("bad").withFlags("--server", "--bootstrap-servers", "bad")
+				agent := bed.newAgent("good", server.bind)
+				bad, good := server.startWithConsul(), agent.startWithConsul()
+				bad.write("app/k=1:5 app/other=1:6")
+				bad.move(true)
+				nodetest.Settle(10 * time.Second)
+				bed.cutOff(server.sys.machine.Name(), agent.sys.machine.Name())
+				nodetest.Settle(2 * time.Minute)
+				since := bad.now()
+				good.write("app/k")
+				nodetest.Settle(time.Second)
+				bad.write("app/k app/k=2:7")
+				bed.cluster.Net.Heal()
+				nodetest.Settle(time.Minute)
+				undo := bed.command("undo", "config/k", "--node", "bad", "--since", since+"@"+keeper, "--addr", bad.api)
+				undo.run().expect(t, codeError, "0 put, 1 deleted", "1 gap") // a node without peers counts as cut off
+				nodetest.Settle(time.Second)
+				bad.want("app/other=1:6")
+				bad.run("put config/k 1") // the value that the flags belonged to
+				bad.want("app/k=1:0 app/other=1:6")
 			})
 		})
 	}
