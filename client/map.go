@@ -162,9 +162,10 @@ func (m *Map) Changed() <-chan struct{} { return m.changed }
 //
 //   - Its connection is lost. One that dies silently is noticed after three
 //     DialOptions.PingIntervals.
-//   - Its node has restarted, or is cut off. A node is cut off when no peer has answered for 3.5
-//     seconds, which is before it hides the peers' ephemeral keys. The map then stays stale until
-//     the node has been in contact again for 10 seconds, so that those keys can return.
+//   - Its node has started, and lacks the data or the member list, or is cut off. A node is cut off
+//     when no peer has answered for 3.5 seconds, which is before it hides the peers' ephemeral
+//     keys. The map then stays stale until the node has been in contact again for 10 seconds, so
+//     that those keys can return.
 //   - The replica of a strong keyspace has had no leader for three seconds.
 //
 // Before you act on the absence of a key, read the map first and call Stale afterwards. In the

@@ -186,7 +186,7 @@ func (s *Set) openReplica(now time.Time, e holdings.Open, ks *keyspace.Keyspace,
 	s.replicas.Store(name, r)
 	s.settled.Store(nil)
 	s.Subscribers.notifyChanged(r)
-	r.shadowed.Store(s.cfg.Placements.Exists(name)) // must follow replicas.Store, or a strong keyspace discovered in between would be missed
+	r.setShadowed(s.cfg.Placements.Exists(name)) // must follow replicas.Store, or a strong keyspace discovered in between would be missed
 	s.changes.notify()
 	if !holdings.IsSystem(name) {
 		s.log.Info("keyspace opened", "keyspace", name, "generation", e.ID.Gen, "joins", joins)

@@ -123,7 +123,9 @@ func (s *Set) AwaitKnown(ctx context.Context, r *Replica) {
 // During the initial sync, the watch delivers data as it arrives, but delays the
 // client.EventSynced event until the sync is complete. If the node cannot reach its
 // cluster, the watch sends that event without waiting, and reports itself as stale.
-func (s *Set) Watch(r *Replica, c *client.Call) (client.Watch, error) {
+//
+// Unless the caller has addressed r as NAME~eventual, the watch ends with a transient error when r is shadowed.
+func (s *Set) Watch(r *Replica, c *client.Call, bySuffix bool) (client.Watch, error) {
 	var join feed.Join
 	if !r.Complete() || c.Watch != nil && c.Watch.From == feed.EmptyCursor {
 		alone := s.cfg.Links.Len() == 0 && (r.Serves() || s.progress(r) == knowledge.Alone)
@@ -133,5 +135,10 @@ func (s *Set) Watch(r *Replica, c *client.Call) (client.Watch, error) {
 	if err != nil {
 		return nil, r.explain(err)
 	}
-	return &replicaWatch{w, r, s}, nil
+	watch := &replicaWatch{Watch: w, replica: r, set: s}
+	if !bySuffix {
+		r.plainWatches.Store(watch, nil)
+		r.endShadowedWatches()
+	}
+	return watch, nil
 }

@@ -1,18 +1,13 @@
 package replicas
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
-	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // A Replica is the local replica of one keyspace, from when it is opened until it is
@@ -30,6 +25,8 @@ type Replica struct {
 	BehindWatermark atomic.Bool
 	// HandoffMu is held while the replica's data is being handed off to other nodes.
 	HandoffMu sync.Mutex
+
+	plainWatches sync.Map // a set of the *replicaWatch values that end when the replica is shadowed
 
 	machine  *knowledge.Replica               // protected by view.mu
 	counted  headcount                        // protected by view.mu
@@ -109,45 +106,4 @@ func (r *Replica) GatesWrites() bool { return !r.Complete() || r.RemoteReads.Act
 func (r *Replica) WatermarkDeadline(now time.Time, timeout time.Duration) time.Time {
 	r.watermarkDeadline.CompareAndSwap(0, now.Add(timeout).UnixNano())
 	return time.Unix(0, r.watermarkDeadline.Load())
-}
-
-// A replicaWatch is a watch on a local replica. If the replica is dropped, the watch's
-// error says so.
-type replicaWatch struct {
-	client.Watch
-	replica *Replica
-	set     *Set
-}
-
-// Next implements client.Watch.
-func (w *replicaWatch) Next(ctx context.Context) (client.Event, error) {
-	ev, err := w.Watch.Next(ctx)
-	if err != nil {
-		err = w.replica.explain(err)
-	}
-	return ev, err
-}
-
-// StaleSince returns the time since which the watch may be missing changes.
-// client.WatchStaleSince calls it.
-func (w *replicaWatch) StaleSince() time.Time {
-	node := w.set.Participant.Step()
-	// A node that is still joining may have synced this replica already.
-	affected := node.Members == knowledge.CutOff || w.replica.State() != knowledge.Synced
-	if affected && !node.StaleSince.IsZero() {
-		return node.StaleSince
-	}
-	return client.WatchStaleSince(w.Watch)
-}
-
-// explain replaces the generic error of a closed keyspace with the reason why the replica
-// is gone. It returns other errors unchanged.
-func (r *Replica) explain(err error) error {
-	switch {
-	case !errors.Is(err, client.ErrDraining) || !r.gone.Load():
-		return err
-	case r.removed.Load():
-		return system.ErrRemoved(r.ID.Name)
-	}
-	return fmt.Errorf("%w: this node no longer has a replica of keyspace %s", client.ErrUnavailable, r.ID.Name)
 }

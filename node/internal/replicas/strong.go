@@ -13,7 +13,7 @@ import (
 // otherwise reveals it.
 func (s *Set) updateShadow(c placements.Change) {
 	if r := s.Get(c.Name); r != nil {
-		r.shadowed.Store(s.cfg.Placements.Exists(c.Name))
+		r.setShadowed(s.cfg.Placements.Exists(c.Name))
 	}
 }
 

@@ -172,8 +172,8 @@ func (w *resyncWatch) Next(ctx context.Context) (client.Event, error) {
 // StaleSince implements the optional method that client.WatchStaleSince calls.
 func (w *resyncWatch) StaleSince() time.Time { return client.WatchStaleSince(w.Watch) }
 
-// watchFromSnapshot continues a watch that was opened before its keyspace existed, now
-// that a strong keyspace of that name has been created. The watch starts over with a
+// watchFromSnapshot continues a watch that was opened on a missing or an eventual keyspace, now
+// that a strong keyspace has that name. The watch starts over with a
 // snapshot, because its cursor is not a revision and so means nothing to a strong
 // keyspace.
 func (t *target) watchFromSnapshot(ctx context.Context, c *client.Call) (client.Watch, error) {

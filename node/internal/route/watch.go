@@ -39,7 +39,7 @@ func (t *target) openWatch(ctx context.Context, c *client.Call) (client.Watch, e
 		return nil, cfg.Replicas.MissingError(t.name)
 	case p.missing:
 		return newPendingWatch(t, c)
-	case p.strong && c.Watch != nil && c.Watch.From == feed.EmptyCursor:
+	case p.strong && c.Watch != nil && feed.CheckCursor(c.Watch.From) == nil:
 		return t.watchFromSnapshot(ctx, c)
 	case p.local == nil:
 		t.awaitPeers(ctx)
@@ -57,5 +57,5 @@ func (t *target) openWatch(ctx context.Context, c *client.Call) (client.Watch, e
 	if p.replica == nil {
 		return p.local.Watch(ctx, c.Key, c.Watch)
 	}
-	return cfg.Replicas.Watch(p.replica, c)
+	return cfg.Replicas.Watch(p.replica, c, t.shadowed)
 }
