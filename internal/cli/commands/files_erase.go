@@ -62,7 +62,8 @@ func filesEraseCommand(a *app) *cobra.Command {
 		Long: "Push the current files without PATH, which is a file or a subdirectory. Then remove PATH from all earlier pushes, which\n" +
 			"get new IDs, and erase its contents from every node as 'meshkv erase' does. This requires admin permission on the\n" +
 			"keyspace, and in a secured cluster must be sent to a server. Backups and exports are out of reach.\n\n" +
-			"If a host or node is not done, the exit code is 5, and it catches up when it returns.\n" +
+			"If a host or node is not done, the exit code is 5, and it catches up when it returns. Repeat the command when\n" +
+			"a node is back, because it may have a push that the others have missed.\n" +
 			"-o json prints the fields push, rewritten, pending_hosts and pending_nodes.",
 		Example: "  meshkv files erase deploy/nginx .env",
 		Args:    exactArgs("KS/NAME", "PATH"),
@@ -117,8 +118,12 @@ func eraseFile(ctx context.Context, a *app, directory, name string, o files.Publ
 	err = a.printDone(doc, doc.Push, text+"; current push: "+cmp.Or(doc.Push, "none"))
 	err = cmp.Or(err, erased.Unsearched)
 	if err == nil && len(doc.PendingHosts)+len(doc.PendingNodes) > 0 {
-		return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("the erasure is not finished, and continues by itself; pending hosts: %s; pending nodes: %s",
-			cmp.Or(plan.ListNames(doc.PendingHosts), "none"), cmp.Or(plan.ListNames(doc.PendingNodes), "none"))}
+		text := fmt.Sprintf("the erasure is not finished, and continues by itself; pending hosts: %s; pending nodes: %s",
+			cmp.Or(plan.ListNames(doc.PendingHosts), "none"), cmp.Or(plan.ListNames(doc.PendingNodes), "none"))
+		if len(doc.PendingNodes) > 0 {
+			text += "; repeat the command when those nodes are back, because it has not covered the pushes that only they have"
+		}
+		return &usererr.Error{Cause: client.ErrUnavailable, Text: text}
 	}
 	return err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
@@ -68,8 +67,7 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
 		return incompleteError{err}
 	}
-	// After a longer time, the pruned push may have erased a secret.
-	if time.Since(time.UnixMilli(s.dir.State().Live.TimeMs)) < plan.ErasureLife && s.missedPrunedPush(p) {
+	if s.missedPrunedPush(p) {
 		omissions.OnRemove = s.noteRemoval
 	}
 	s.dir.SetOmissions(omissions)

@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
@@ -16,6 +17,7 @@ type Content struct {
 	bytes    int64
 	excludes plan.Excludes
 	kept     []string // Push.Kept of the push that the files come from
+	warnings []string // about the source directory
 }
 
 // Load returns the files of an earlier push. The ID "" selects the newest complete push that a host
@@ -39,7 +41,10 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	var c *Content
 	index, err := s.fetchIndex(ctx, make(plan.Chunks), p)
 	if err == nil {
-		c, err = s.contentOf(ctx, index)
+		c, err = s.contentOf(ctx, withoutErased(index, p, snap.Pushes))
+	}
+	if err == nil && len(c.index.Files) == 0 {
+		err = errors.New("all its files have been erased; pass --to with another push")
 	}
 	if err != nil {
 		return nil, p, fmt.Errorf("read push %s: %w", p.ID, err)
@@ -48,6 +53,17 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	c.excludes = current.Excludes.Outside(index) // for the hosts that have missed the current push
 	c.kept = p.Kept
 	return c, p, nil
+}
+
+// withoutErased returns the index of p without the paths that later pushes have erased. An erasure cannot rewrite a
+// push that has not reached its node.
+func withoutErased(index plan.Index, p plan.Push, all plan.History) plan.Index {
+	for _, later := range all {
+		if later.Erased != "" && later.Compare(p) > 0 {
+			index, _ = index.Without(later.Erased)
+		}
+	}
+	return index
 }
 
 func (s *Store) previous(ctx context.Context, snap Snapshot) (plan.Push, bool) {

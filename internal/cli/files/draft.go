@@ -56,7 +56,7 @@ func (s *Store) Prepare(ctx context.Context, content *Content, o DraftOptions) (
 	if err != nil {
 		return nil, err
 	}
-	d := &Draft{opts: o, content: content, snap: snap, record: content.record()}
+	d := &Draft{opts: o, content: content, snap: snap, record: content.record(), Notes: slices.Clone(content.warnings)}
 	if len(d.record.Index) > plan.MaxIndexChunks {
 		return nil, errors.New("the list of the paths and links is too long; split the directory")
 	}

@@ -200,7 +200,7 @@ func (e *erasure) searchHistory(ctx context.Context) (failure error) {
 		page, err := e.eraser.ChangesSince(ctx, e.addr.Keyspace, e.addr.pushKey(""), o)
 		for _, c := range page.Changes {
 			if c.New == nil {
-				failure = cmp.Or(failure, e.searchDeleted(ctx, c.Key, client.Moment{At: c.Time.Add(-time.Millisecond), Node: page.Node}))
+				failure = cmp.Or(failure, e.searchDeleted(ctx, c, client.Moment{At: c.Time.Add(-time.Millisecond), Node: page.Node}))
 			}
 		}
 		if o.Cursor = page.Next; o.Cursor == "" {
@@ -216,18 +216,25 @@ func (e *erasure) historyIsOff(ctx context.Context) bool {
 	return err == nil && info.Settings.HistoryRetention() == 0
 }
 
-func (e *erasure) searchDeleted(ctx context.Context, key string, when client.Moment) error {
-	record, err := e.readPast(ctx, key, when)
+// searchDeleted searches the push that a change has deleted. It reads past values only if it must, because that fails
+// in a gap of the history.
+func (e *erasure) searchDeleted(ctx context.Context, deletion client.PastChange, when client.Moment) error {
+	if deletion.Old == nil {
+		return nil
+	}
+	key := deletion.Key
+	p, err := plan.DecodePush(deletion.Old.Value)
 	if err != nil {
 		if _, unknown := e.eraser.Erasure(ctx, e.addr.Keyspace, key); unknown == nil {
 			return nil // eraseOutput has erased this record
 		}
 		return err
 	}
-	p, err := plan.DecodePush(record)
 	chunks := make(plan.Chunks)
 	for i := 0; i < len(p.Index) && err == nil; i++ {
-		chunks[p.Index[i]], err = e.readPast(ctx, e.addr.chunkKey(p.Index[i]), when)
+		if h := p.Index[i]; e.fetch(ctx, chunks, []plan.Hash{h}) != nil {
+			chunks[h], err = e.readPast(ctx, e.addr.chunkKey(h), when)
+		}
 	}
 	if err != nil {
 		return err

@@ -252,7 +252,7 @@ func TestHostKeepsFileOfMissedExclusion(t *testing.T) {
 	})
 }
 
-// After the excluding push is pruned, the host cannot tell an exclusion from a removal.
+// After the excluding push is pruned, the host cannot tell an exclusion from a removal, however old its files are.
 func TestHostSavesFileOfPrunedExclusion(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}
@@ -272,8 +272,13 @@ func TestHostSavesFileOfPrunedExclusion(t *testing.T) {
 			must(t, err)
 			pruned = draft.record.Base
 		}
-		_, err := client.NewKeyspace(h.Client(nil), site.Keyspace).Delete(t.Context(), site.pushKey(pruned), nil)
+		conn := h.Client(nil)
+		_, err := client.NewKeyspace(conn, site.Keyspace).Delete(t.Context(), site.pushKey(pruned), nil)
 		must(t, err)
+		conn.Close()
+		h.Machine.Stop()
+		time.Sleep(2 * plan.ErasureLife)
+		h.Machine.Start()
 		h.start()
 		f.await(tree{"a": "3"}, h)
 		saved, _ := filepath.Glob(filepath.Join(h.stateDir, "*", "edited", "*", "*"))

@@ -27,6 +27,28 @@ var (
 	v2 = tree{"a": "2", "only-2": "", "sub/b": "same"}
 )
 
+func TestWarningsAboutSource(t *testing.T) {
+	dir := writeTree(t, tree{"a": "1", "sub/.env": "secret"})
+	warnings := func(excludes ...string) string {
+		content, err := ReadDir(dir, excludes...)
+		must(t, err)
+		return strings.Join(content.warnings, "\n")
+	}
+	must(t, os.Chmod(dir, 0o755))
+	if got := warnings("sub/.env", "*.bak", ".git/"); got != "" {
+		t.Errorf("got %q, want no warning", got)
+	}
+	for _, pattern := range []string{filepath.Join(dir, "sub/.env"), "*.key .env"} {
+		if got := warnings(pattern); !strings.Contains(got, "matches nothing") {
+			t.Errorf("--exclude %q: got %q", pattern, got)
+		}
+	}
+	must(t, errors.Join(os.Chmod(dir, 0o700), os.Chmod(filepath.Join(dir, "sub"), 0o700), os.Chmod(filepath.Join(dir, "a"), 0o644)))
+	if got := warnings(); !strings.HasSuffix(got, "on them: a") {
+		t.Errorf("private directory: got %q", got)
+	}
+}
+
 func TestReadDir(t *testing.T) {
 	dir := writeTree(t, tree{".git/config": "secret", "sub/.git": "gitdir", "sub/file": "x", ".meshkv/lock": ""})
 	must(t, os.Chmod(filepath.Join(dir, "sub/file"), 0o700))

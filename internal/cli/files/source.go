@@ -17,8 +17,9 @@ import (
 // A source is a local directory that is being read for a push.
 type source struct {
 	Content
-	top      string // absolute, and without links
-	dirModes map[string]plan.Mode
+	top       string // absolute, and without links
+	dirModes  map[string]plan.Mode
+	unmatched plan.Excludes // the patterns that have excluded nothing yet
 }
 
 // ReadDir reads the files and symbolic links below dir, except for those that match an excluded pattern.
@@ -30,7 +31,7 @@ func ReadDir(dir string, excludes ...string) (*Content, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &source{Content: Content{chunks: make(plan.Chunks), excludes: excludes}, top: top, dirModes: make(map[string]plan.Mode)}
+	s := &source{Content: Content{chunks: make(plan.Chunks), excludes: excludes}, top: top, dirModes: make(map[string]plan.Mode), unmatched: slices.Clone(excludes)}
 	if err = fs.WalkDir(os.DirFS(top), ".", s.visit); err == nil {
 		slices.SortFunc(s.index.Files, func(a, b plan.File) int { return strings.Compare(a.Path, b.Path) })
 		s.index.SetDirModes(s.dirModes)
@@ -39,13 +40,42 @@ func ReadDir(dir string, excludes ...string) (*Content, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", dir, err)
 	}
+	s.warnOfPatterns(dir)
+	s.warnOfPrivateTop(dir)
 	return &s.Content, nil
+}
+
+// warnOfPatterns names the paths and lists among the patterns that have excluded nothing. A plain name or *.bak is often
+// a precaution.
+func (s *source) warnOfPatterns(dir string) {
+	for _, pattern := range s.unmatched {
+		if strings.ContainsAny(strings.Trim(pattern, "/ "), "/ ") {
+			s.warnings = append(s.warnings, fmt.Sprintf("warning: --exclude %q matches nothing; give paths relative to %s, and separate patterns with commas", pattern, dir))
+		}
+	}
+}
+
+// warnOfPrivateTop names the files that only the mode of the top directory protects, which a push does not carry.
+func (s *source) warnOfPrivateTop(dir string) {
+	if info, err := os.Stat(s.top); err != nil || !modeOf(info.Mode()).Private() {
+		return
+	}
+	var exposed []string
+	for _, f := range s.index.Files {
+		if f.Link == "" && !s.index.Private(f.Path) {
+			exposed = append(exposed, f.Path)
+		}
+	}
+	if len(exposed) > 0 {
+		s.warnings = append(s.warnings, "warning: "+dir+" is private, but each host chooses the mode of its own directory; unless every user may read these files, run 'chmod o-r' on them: "+plan.ListNames(exposed))
+	}
 }
 
 func (s *source) visit(name string, e fs.DirEntry, err error) error {
 	if err != nil || name == "." {
 		return err
 	}
+	s.unmatched = slices.DeleteFunc(s.unmatched, func(pattern string) bool { return plan.Excludes{pattern}.Match(name) })
 	if omitted := plan.Reserved(e.Name()) || s.excludes.Match(name); omitted && e.IsDir() {
 		return fs.SkipDir
 	} else if omitted {

@@ -49,7 +49,8 @@ type ledger struct {
 
 // A version is a set of pushed files that the directory has held.
 type version struct {
-	Index plan.Hash `json:"index"`
+	Index   plan.Hash `json:"index"`
+	FirstMs int64     `json:"first_ms,omitempty"` // see Omissions.FirstMs
 	// Displaced has the host's entries that later switches have replaced. A return to the version restores them.
 	Displaced manifest `json:"displaced"`
 }
@@ -61,7 +62,7 @@ func newLedger() ledger {
 		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
 		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Limits: make(map[string]fs.FileMode),
 		Removed: make(manifest), Left: make(map[string][]string),
-		Versions: []version{{versionOf(plan.Index{}), make(manifest)}},
+		Versions: []version{{Index: versionOf(plan.Index{}), Displaced: make(manifest)}},
 	}
 }
 
@@ -102,13 +103,35 @@ func (l *ledger) limit(name string, mode fs.FileMode) fs.FileMode {
 	return mode & cmp.Or(l.Limits[name], fs.ModePerm)
 }
 
-func (l *ledger) displaced(index plan.Hash) manifest {
+// held returns the version with an index, or the zero version.
+func (l *ledger) held(index plan.Hash) version {
 	for _, v := range l.Versions {
 		if v.Index == index {
-			return v.Displaced
+			return v
 		}
 	}
-	return nil
+	return version{}
+}
+
+// displaced returns the host's entries that a switch to a version restores. The directory may never have held that
+// version, if sync has started later or an erasure has rewritten it. If it is older than one that the directory has held,
+// the newest version that is not newer stands in for it.
+func (l *ledger) displaced(index plan.Hash, firstMs int64) manifest {
+	if v := l.held(index); v.Displaced != nil || firstMs == 0 {
+		return v.Displaced
+	}
+	standIn, isReturn := l.Versions[0], false
+	for _, v := range l.Versions[1:] {
+		if v.FirstMs > firstMs {
+			isReturn = true
+		} else if v.FirstMs > standIn.FirstMs {
+			standIn = v
+		}
+	}
+	if !isReturn {
+		return nil
+	}
+	return standIn.Displaced
 }
 
 // displace records an entry of the host that a switch is about to replace.
@@ -134,7 +157,7 @@ func (l *ledger) displaceLeftover(name string, e entry) {
 }
 
 // settle records the end of a switch. The entries that it has restored belong to the host again.
-func (l *ledger) settle(id string, index plan.Hash, pushed manifest) {
+func (l *ledger) settle(id string, index plan.Hash, firstMs int64, pushed manifest) {
 	if id != l.Current {
 		l.Previous, l.PreviousDisplaced = l.Current, maps.Clone(l.Versions[len(l.Versions)-1].Displaced)
 	}
@@ -151,8 +174,9 @@ func (l *ledger) settle(id string, index plan.Hash, pushed manifest) {
 		clear(l.Versions[0].Displaced)
 		return
 	}
+	firstMs = cmp.Or(l.held(index).FirstMs, firstMs)
 	l.Versions = slices.DeleteFunc(l.Versions, func(v version) bool { return v.Index == index })
-	l.Versions = append(l.Versions, version{index, make(manifest)})
+	l.Versions = append(l.Versions, version{index, firstMs, make(manifest)})
 	if len(l.Versions) > maxVersions {
 		l.Versions = slices.Delete(l.Versions, 1, 2)
 	}

@@ -16,6 +16,9 @@ type Omissions struct {
 	Kept []string
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
+	// FirstMs is the time of the oldest complete push with the same files. The switch restores the host's files that
+	// were adopted after that, even if the directory has never held these files.
+	FirstMs int64
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
 	OnRemove func(name, savedAs string)
 }
@@ -26,6 +29,14 @@ func (d *Dir) SetOmissions(o Omissions) {
 	if c, ok := d.layout.(*copies); ok {
 		c.omissions = o
 	}
+}
+
+// firstMs returns Omissions.FirstMs, or 0 if it is unknown.
+func (t *transition) firstMs() int64 {
+	if t.omissions.ID != t.id {
+		return 0
+	}
+	return t.omissions.FirstMs
 }
 
 func (t *transition) erases(name string) bool {

@@ -57,7 +57,7 @@ func (t *transition) returning() manifest {
 	if t.id == t.ledger.Previous && t.id != "" {
 		maps.Copy(entries, t.ledger.PreviousDisplaced)
 	}
-	maps.Copy(entries, t.ledger.displaced(t.version))
+	maps.Copy(entries, t.ledger.displaced(t.version, t.firstMs()))
 	maps.DeleteFunc(entries, func(name string, e entry) bool {
 		return t.erases(name) || t.excludes(name) && !(e.isLeaf() && t.handsBack(name))
 	})
@@ -143,7 +143,7 @@ func (t *transition) obstacle(top, name string) string {
 
 // hadLink reports whether the host has had the link that the push wants at a path.
 func (t *transition) hadLink(name string) bool {
-	return t.ledger.displaced(t.version) != nil || t.ledger.Versions[0].Displaced[name].Link == t.want[name].Link
+	return t.ledger.held(t.version).Displaced != nil || t.ledger.Versions[0].Displaced[name].Link == t.want[name].Link
 }
 
 // empties reports whether the switch removes everything in a directory.
@@ -199,7 +199,7 @@ func (t *transition) run() error {
 		return err
 	}
 	t.recordLeftovers()
-	t.ledger.settle(t.id, t.version, t.pushed)
+	t.ledger.settle(t.id, t.version, t.firstMs(), t.pushed)
 	t.forgetErased()
 	return t.saveLedger()
 }

@@ -165,6 +165,17 @@ func (h History) Restores(p, live Push) bool {
 	})
 }
 
+// FirstMs returns the time of the oldest complete push with the files of p, or else that of p.
+func (h History) FirstMs(p Push) int64 {
+	first, contents := p.TimeMs, p.Contents()
+	for _, q := range h {
+		if q.State == Complete && q.Contents() == contents {
+			first = min(first, q.TimeMs)
+		}
+	}
+	return first
+}
+
 // Substitute returns the push for a host without files on which Current has failed: the one that the
 // other hosts run in its place. If Current works on all others, there is none, because Current may be
 // the fix for the push before it.

@@ -1,0 +1,97 @@
+//go:build linux || darwin
+
+package files
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// rollBack pushes the files of an earlier push again.
+func (f *fleet) rollBack(m *nodetest.Machine, id string) {
+	f.t.Helper()
+	store := f.store(m)
+	content, _, err := store.Load(f.t.Context(), id)
+	must(f.t, err)
+	draft, err := store.Prepare(f.t.Context(), content, DraftOptions{})
+	must(f.t, err)
+	_, err = store.Publish(f.t.Context(), draft, PublishOptions{Wait: time.Minute, Progress: func(string) {}})
+	must(f.t, err)
+}
+
+func (f *fleet) erase(m *nodetest.Machine, path string) {
+	f.t.Helper()
+	erased, err := f.store(m).Erase(f.t.Context(), m.Node, path, PublishOptions{Wait: time.Minute, Progress: func(string) {}})
+	must(f.t, errors.Join(err, erased.Unsearched))
+}
+
+// A rollback to files from before an adoption restores the original, even if the host has never held exactly those files.
+func TestRollbackRestoresOriginal(t *testing.T) {
+	for _, name := range []string{"late host", "erasure"} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
+				f.addHosts(f.agents...)
+				m, h := f.agents[0], f.hosts[1]
+				defer func() { f.hosts[0].kill(); h.kill() }()
+				nodetest.Settle(10 * time.Second)
+				must(t, os.MkdirAll(h.dir, 0o755))
+				must(t, os.WriteFile(filepath.Join(h.dir, "main"), []byte("own"), 0o644))
+				want := tree{"a": "1", "main": "own", ".env": "secret"}
+				if name == "late host" {
+					h.kill()
+					nodetest.Settle(time.Minute)
+				}
+				f.push(m, tree{"a": "1", ".env": "secret"})
+				f.push(m, tree{"a": "1", ".env": "secret", "main": "pushed"})
+				if name == "late host" {
+					h.start()
+					f.await(tree{"a": "1", ".env": "secret", "main": "pushed"}, h)
+				} else {
+					f.erase(m, ".env")
+					delete(want, ".env")
+				}
+				f.rollBack(m, "")
+				f.await(want, h)
+
+				f.push(m, tree{"a": "2", "main": "pushed"})
+				f.await(tree{"a": "2", "main": "pushed"}, h)
+				f.push(m, tree{"a": "3"}) // not a rollback
+				f.await(tree{"a": "3"}, h)
+			})
+		})
+	}
+}
+
+func TestRollbackOmitsPathThatWasErasedElsewhere(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
+		f.addHosts(f.agents...)
+		defer func() { f.hosts[0].kill(); f.hosts[1].kill() }()
+		nodetest.Settle(10 * time.Second)
+		f.push(f.agents[0], tree{"a": "1", ".env": "secret"})
+		c.Net.Isolate("a1")
+		nodetest.Settle(time.Minute)
+		missed := f.push(f.agents[1], tree{"a": "2", ".env": "new secret"})
+		nodetest.Settle(time.Second)
+		f.erase(f.agents[0], ".env")
+		c.Net.Heal()
+		f.await(tree{"a": "1"}, f.hosts...)
+		nodetest.AwaitConverged(t, site.Keyspace, f.agents...)
+		f.rollBack(f.agents[0], missed.Push.ID)
+		f.await(tree{"a": "2"}, f.hosts...)
+
+		f.erase(f.agents[0], ".env") // as the first erasure advises; both histories have a gap
+		_, err := f.store(f.agents[0]).get(t.Context(), site.chunkKey(plan.Sum([]byte("new secret"))))
+		if !errors.Is(err, client.ErrNotFound) {
+			t.Errorf("reading the secret: got %v, want ErrNotFound", err)
+		}
+	})
+}
