@@ -17,6 +17,7 @@ type Content struct {
 	bytes    int64
 	excludes plan.Excludes
 	kept     []string // Push.Kept of the push that the files come from
+	firstMs  int64    // when those files were first pushed
 	warnings []string // about the source directory
 }
 
@@ -51,7 +52,7 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	}
 	current, _ := snap.Pushes.Current()
 	c.excludes = current.Excludes.Outside(index) // for the hosts that have missed the current push
-	c.kept = p.Kept
+	c.kept, c.firstMs = p.Kept, snap.Pushes.FirstMs(p)
 	return c, p, nil
 }
 
@@ -96,5 +97,5 @@ func (s *Store) contentOf(ctx context.Context, index plan.Index) (*Content, erro
 
 // record returns the part of a push record that describes c, and adds the index to the chunks.
 func (c *Content) record() plan.Push {
-	return plan.Push{Format: c.index.Format(), Index: c.chunks.Add(c.index.Encode()), Files: len(c.index.Files), Bytes: c.bytes, Excludes: c.excludes}
+	return plan.Push{Format: c.index.Format(), Index: c.chunks.Add(c.index.Encode()), Files: len(c.index.Files), Bytes: c.bytes, Excludes: c.excludes, RestoresMs: c.firstMs}
 }

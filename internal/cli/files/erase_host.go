@@ -16,7 +16,7 @@ func erasureName(p plan.Push) string {
 
 // omissions returns the exclusions of a push, and the unfinished erasures up to that push.
 func (s *syncer) omissions(p plan.Push) livedir.Omissions {
-	o := livedir.Omissions{ID: p.ID, Excluded: p.Excludes, Kept: p.Kept, FirstMs: s.history.FirstMs(p)}
+	o := livedir.Omissions{ID: p.ID, Excluded: p.Excludes, Kept: p.Kept, TimeMs: p.TimeMs, FirstMs: s.history.FirstMs(p)}
 	for _, q := range s.history {
 		if q.Erased != "" && q.Compare(p) <= 0 && !s.dir.HasErased(erasureName(q)) {
 			o.Erased = append(o.Erased, q.Erased)

@@ -35,7 +35,7 @@ func TestWarningsAboutSource(t *testing.T) {
 		return strings.Join(content.warnings, "\n")
 	}
 	must(t, os.Chmod(dir, 0o755))
-	if got := warnings("sub/.env", "*.bak", ".git/"); got != "" {
+	if got := warnings("sub/.env", "*.bak", ".git/") + warnings("sub", "/sub/.env"); got != "" {
 		t.Errorf("got %q, want no warning", got)
 	}
 	for _, pattern := range []string{filepath.Join(dir, "sub/.env"), "*.key .env"} {

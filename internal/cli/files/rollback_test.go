@@ -32,6 +32,14 @@ func (f *fleet) erase(m *nodetest.Machine, path string) {
 	must(f.t, errors.Join(err, erased.Unsearched))
 }
 
+// writeOwn waits until the hosts are running, and gives each of them a file of its own.
+func (f *fleet) writeOwn(name string) {
+	nodetest.Settle(10 * time.Second)
+	for _, h := range f.hosts {
+		must(f.t, os.WriteFile(filepath.Join(h.dir, name), []byte("own"), 0o644))
+	}
+}
+
 // A rollback to files from before an adoption restores the original, even if the host has never held exactly those files.
 func TestRollbackRestoresOriginal(t *testing.T) {
 	for _, name := range []string{"late host", "erasure"} {
@@ -41,9 +49,7 @@ func TestRollbackRestoresOriginal(t *testing.T) {
 				f.addHosts(f.agents...)
 				m, h := f.agents[0], f.hosts[1]
 				defer func() { f.hosts[0].kill(); h.kill() }()
-				nodetest.Settle(10 * time.Second)
-				must(t, os.MkdirAll(h.dir, 0o755))
-				must(t, os.WriteFile(filepath.Join(h.dir, "main"), []byte("own"), 0o644))
+				f.writeOwn("main")
 				want := tree{"a": "1", "main": "own", ".env": "secret"}
 				if name == "late host" {
 					h.kill()
@@ -70,12 +76,36 @@ func TestRollbackRestoresOriginal(t *testing.T) {
 	}
 }
 
+// A host that has missed a push ends up with the same files after a rollback to it as a host that has not.
+func TestRollbackToMissedPush(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
+		f.addHosts(f.agents...)
+		m, absent := f.agents[0], f.hosts[1]
+		defer func() { f.hosts[0].kill(); absent.kill() }()
+		f.writeOwn("main")
+		first := f.push(m, tree{"a": "1"})
+		f.push(m, tree{"a": "2", "main": "pushed"})
+		f.push(m, tree{"a": "3"})
+		f.rollBack(m, first.Push.ID)
+		f.await(tree{"a": "1", "main": "own"}, f.hosts...)
+		absent.kill()
+		nodetest.Settle(time.Minute)
+		f.push(m, tree{"a": "4"})
+		f.push(m, tree{"a": "5"})
+		absent.start()
+		f.await(tree{"a": "5", "main": "own"}, f.hosts...)
+		f.rollBack(m, "")
+		f.await(tree{"a": "4", "main": "own"}, f.hosts...)
+	})
+}
+
 func TestRollbackOmitsPathThatWasErasedElsewhere(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
 		f.addHosts(f.agents...)
 		defer func() { f.hosts[0].kill(); f.hosts[1].kill() }()
-		nodetest.Settle(10 * time.Second)
+		f.writeOwn("main")
 		f.push(f.agents[0], tree{"a": "1", ".env": "secret"})
 		c.Net.Isolate("a1")
 		nodetest.Settle(time.Minute)
@@ -83,10 +113,11 @@ func TestRollbackOmitsPathThatWasErasedElsewhere(t *testing.T) {
 		nodetest.Settle(time.Second)
 		f.erase(f.agents[0], ".env")
 		c.Net.Heal()
-		f.await(tree{"a": "1"}, f.hosts...)
+		f.await(tree{"a": "1", "main": "own"}, f.hosts...)
 		nodetest.AwaitConverged(t, site.Keyspace, f.agents...)
+		f.push(f.agents[0], tree{"a": "3", "main": "pushed"})
 		f.rollBack(f.agents[0], missed.Push.ID)
-		f.await(tree{"a": "2"}, f.hosts...)
+		f.await(tree{"a": "2", "main": "own"}, f.hosts...)
 
 		f.erase(f.agents[0], ".env") // as the first erasure advises; both histories have a gap
 		_, err := f.store(f.agents[0]).get(t.Context(), site.chunkKey(plan.Sum([]byte("new secret"))))

@@ -77,6 +77,7 @@ func (s *source) visit(name string, e fs.DirEntry, err error) error {
 	}
 	s.unmatched = slices.DeleteFunc(s.unmatched, func(pattern string) bool { return plan.Excludes{pattern}.Match(name) })
 	if omitted := plan.Reserved(e.Name()) || s.excludes.Match(name); omitted && e.IsDir() {
+		s.unmatched = slices.DeleteFunc(s.unmatched, func(pattern string) bool { return plan.Within(strings.TrimLeft(path.Clean(pattern), "/ "), name) })
 		return fs.SkipDir
 	} else if omitted {
 		return nil

@@ -49,8 +49,8 @@ type ledger struct {
 
 // A version is a set of pushed files that the directory has held.
 type version struct {
-	Index   plan.Hash `json:"index"`
-	FirstMs int64     `json:"first_ms,omitempty"` // see Omissions.FirstMs
+	Index  plan.Hash `json:"index"`
+	TimeMs int64     `json:"time_ms,omitempty"` // of the last push that brought the version
 	// Displaced has the host's entries that later switches have replaced. A return to the version restores them.
 	Displaced manifest `json:"displaced"`
 }
@@ -122,9 +122,9 @@ func (l *ledger) displaced(index plan.Hash, firstMs int64) manifest {
 	}
 	standIn, isReturn := l.Versions[0], false
 	for _, v := range l.Versions[1:] {
-		if v.FirstMs > firstMs {
+		if v.TimeMs > firstMs {
 			isReturn = true
-		} else if v.FirstMs > standIn.FirstMs {
+		} else if v.TimeMs > standIn.TimeMs {
 			standIn = v
 		}
 	}
@@ -157,7 +157,7 @@ func (l *ledger) displaceLeftover(name string, e entry) {
 }
 
 // settle records the end of a switch. The entries that it has restored belong to the host again.
-func (l *ledger) settle(id string, index plan.Hash, firstMs int64, pushed manifest) {
+func (l *ledger) settle(id string, index plan.Hash, timeMs int64, pushed manifest) {
 	if id != l.Current {
 		l.Previous, l.PreviousDisplaced = l.Current, maps.Clone(l.Versions[len(l.Versions)-1].Displaced)
 	}
@@ -174,9 +174,9 @@ func (l *ledger) settle(id string, index plan.Hash, firstMs int64, pushed manife
 		clear(l.Versions[0].Displaced)
 		return
 	}
-	firstMs = cmp.Or(l.held(index).FirstMs, firstMs)
+	timeMs = cmp.Or(timeMs, l.held(index).TimeMs)
 	l.Versions = slices.DeleteFunc(l.Versions, func(v version) bool { return v.Index == index })
-	l.Versions = append(l.Versions, version{index, firstMs, make(manifest)})
+	l.Versions = append(l.Versions, version{index, timeMs, make(manifest)})
 	if len(l.Versions) > maxVersions {
 		l.Versions = slices.Delete(l.Versions, 1, 2)
 	}

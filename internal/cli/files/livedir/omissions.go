@@ -9,14 +9,15 @@ import (
 
 // Omissions are the paths that a push lacks, but that the layout of copies does not simply remove.
 type Omissions struct {
-	ID string // of the push
+	ID     string // of the push
+	TimeMs int64  // of the push
 	// Excluded paths stay as they are, and belong to the host from then on.
 	Excluded plan.Excludes
 	// Kept has the files of earlier exclusions, which the host may have missed.
 	Kept []string
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
-	// FirstMs is the time of the oldest complete push with the same files. The switch restores the host's files that
+	// FirstMs is when the same files were first pushed. The switch restores the host's files that
 	// were adopted after that, even if the directory has never held these files.
 	FirstMs int64
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
@@ -31,25 +32,26 @@ func (d *Dir) SetOmissions(o Omissions) {
 	}
 }
 
-// firstMs returns Omissions.FirstMs, or 0 if it is unknown.
-func (t *transition) firstMs() int64 {
+// ownOmissions returns the omissions of the transition's tree, or none.
+func (t *transition) ownOmissions() Omissions {
 	if t.omissions.ID != t.id {
-		return 0
+		return Omissions{}
 	}
-	return t.omissions.FirstMs
+	return t.omissions
 }
 
 func (t *transition) erases(name string) bool {
-	return t.omissions.ID == t.id && slices.ContainsFunc(t.omissions.Erased, func(top string) bool { return plan.Within(name, top) })
+	return slices.ContainsFunc(t.ownOmissions().Erased, func(top string) bool { return plan.Within(name, top) })
 }
 
 func (t *transition) excludes(name string) bool {
-	return t.omissions.ID == t.id && (t.omissions.Excluded.Match(name) || slices.Contains(t.omissions.Kept, name)) && !t.erases(name)
+	o := t.ownOmissions()
+	return (o.Excluded.Match(name) || slices.Contains(o.Kept, name)) && !t.erases(name)
 }
 
 // mayExclude reports whether the switch removes a file that an unknown push may have handed over to the host.
 func (t *transition) mayExclude(name string) bool {
-	return t.omissions.ID == t.id && t.omissions.OnRemove != nil && t.pushed[name].Kind == absent && !t.erases(name)
+	return t.ownOmissions().OnRemove != nil && t.pushed[name].Kind == absent && !t.erases(name)
 }
 
 // handsBack reports whether a push has taken an excluded file from the host, so that a rollback

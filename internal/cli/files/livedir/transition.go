@@ -57,7 +57,7 @@ func (t *transition) returning() manifest {
 	if t.id == t.ledger.Previous && t.id != "" {
 		maps.Copy(entries, t.ledger.PreviousDisplaced)
 	}
-	maps.Copy(entries, t.ledger.displaced(t.version, t.firstMs()))
+	maps.Copy(entries, t.ledger.displaced(t.version, t.ownOmissions().FirstMs))
 	maps.DeleteFunc(entries, func(name string, e entry) bool {
 		return t.erases(name) || t.excludes(name) && !(e.isLeaf() && t.handsBack(name))
 	})
@@ -199,7 +199,7 @@ func (t *transition) run() error {
 		return err
 	}
 	t.recordLeftovers()
-	t.ledger.settle(t.id, t.version, t.firstMs(), t.pushed)
+	t.ledger.settle(t.id, t.version, t.ownOmissions().TimeMs, t.pushed)
 	t.forgetErased()
 	return t.saveLedger()
 }

@@ -55,6 +55,8 @@ type Push struct {
 	Excludes Excludes `json:"excludes,omitempty"`
 	// Kept lists the files that this or an earlier exclusion has handed over to the hosts, newest first.
 	Kept []string `json:"kept,omitempty"`
+	// RestoresMs is set in a rollback, to when its files were first pushed.
+	RestoresMs int64 `json:"restores_ms,omitempty"`
 	// ExtendsWait means that the pusher honors Report.ExtraWaitMs, which version 0.5 does not.
 	ExtendsWait bool `json:"extends_wait,omitempty"`
 }
@@ -165,12 +167,12 @@ func (h History) Restores(p, live Push) bool {
 	})
 }
 
-// FirstMs returns the time of the oldest complete push with the files of p, or else that of p.
+// FirstMs returns when the files of p were first pushed.
 func (h History) FirstMs(p Push) int64 {
-	first, contents := p.TimeMs, p.Contents()
+	first, contents := cmp.Or(p.RestoresMs, p.TimeMs), p.Contents()
 	for _, q := range h {
 		if q.State == Complete && q.Contents() == contents {
-			first = min(first, q.TimeMs)
+			first = min(first, cmp.Or(q.RestoresMs, q.TimeMs))
 		}
 	}
 	return first
