@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
+	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -67,11 +69,42 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
 		return incompleteError{err}
 	}
+	if omissions.Missed, err = s.missedRollbacks(ctx, p); err != nil {
+		return incompleteError{err}
+	}
 	if s.missedPrunedPush(p) {
 		omissions.OnRemove = s.noteRemoval
 	}
 	s.dir.SetOmissions(omissions)
 	return s.check(ctx, p)
+}
+
+// missed returns the pushes between the live one and p, newest first.
+func (s *syncer) missed(p plan.Push) plan.History {
+	live := s.dir.State().Live
+	return slices.DeleteFunc(slices.Clone(s.history), func(other plan.Push) bool {
+		return live.ID == "" || other.Compare(live) <= 0 || other.Compare(p) >= 0
+	})
+}
+
+// missedRollbacks returns the missed pushes that have returned to files from before the live push, oldest first.
+func (s *syncer) missedRollbacks(ctx context.Context, p plan.Push) (all []livedir.Rollback, _ error) {
+	live, chunks := s.dir.State().Live, make(plan.Chunks)
+	for _, r := range slices.Backward(s.missed(p)) {
+		firstMs := s.history.FirstMs(r)
+		if r.State != plan.Complete || firstMs >= live.TimeMs || r.Contents() == live.Contents() {
+			continue
+		}
+		index, err := s.conn.fetchIndex(ctx, chunks, r)
+		if errors.Is(err, errMissingChunk) { // the host must not wait for a superseded push, which may be about to be pruned
+			s.Logger.Warn("the files of a missed rollback are unknown, so any original that it has restored stays in the state directory", "push", r.ID)
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		all = append(all, livedir.Rollback{Push: r, Index: index, FirstMs: firstMs})
+	}
+	return all, nil
 }
 
 // download returns the index of a push, and completes chunks with its contents.

@@ -225,13 +225,24 @@ func (d *Draft) noteOpenModes() {
 	}
 }
 
+// isRollback reports whether the draft has the files of an earlier push.
+func (d *Draft) isRollback() bool {
+	return d.record.RestoresMs != 0 || slices.ContainsFunc(d.snap.Pushes, func(p plan.Push) bool {
+		return p.State == plan.Complete && p.Contents() == d.record.Contents()
+	})
+}
+
 // noteCopyEffects explains what the list of changes does not show about the hosts with --copy.
 func (d *Draft) noteCopyEffects() {
 	if !slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Copy }) {
 		return
 	}
 	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil && !d.record.Leaves(c.Path) }) {
-		d.Notes = append(d.Notes, "a host that had a removed file before sync adopted it keeps the original in its state directory, under originals/")
+		note := "a host that had a removed file before sync adopted it keeps the original in its state directory, under originals/"
+		if d.isRollback() {
+			note = "these files were pushed before, so a host gets its own version of a removed file back if sync has adopted that since; to remove it too, delete it on the host"
+		}
+		d.Notes = append(d.Notes, note)
 	}
 	if len(d.base.Files) > 0 && !d.base.HasModes() && d.content.index.HasModes() {
 		d.Notes = append(d.Notes, "the current push has no modes, so this one may also change the modes and links of files that are not listed")

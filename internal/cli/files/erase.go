@@ -52,6 +52,9 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 	e := &erasure{Store: s, eraser: eraser, path: path, opts: o, quoting: make(map[string]bool), rest: make(map[string]plan.Index), doomed: make(map[plan.Hash]bool), needed: make(map[plan.Hash]string)}
 	snap, err := s.wholeSnapshot(ctx)
 	if err == nil {
+		err = checkLivePushes(snap)
+	}
+	if err == nil {
 		err = e.search(ctx, snap.Pushes)
 	}
 	if err == nil && len(e.Keys) > 0 { // this spares the current value, and so only tests the permission
@@ -76,6 +79,18 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 		return e.Erased, fmt.Errorf("%s is only partly erased: %w; repeat the command", path, err)
 	}
 	return e.Erased, nil
+}
+
+// checkLivePushes fails if a host runs a push that the node lacks, as after the restore of a backup. An erasure pushes
+// the node's current files, and so would revert that push.
+func checkLivePushes(snap Snapshot) error {
+	for _, h := range snap.Hosts {
+		if _, known := snap.Pushes.Find(h.Live); h.Online && !h.Failed && h.Live != "" && !known {
+			text := fmt.Sprintf("host %s runs push %s, which this node does not have; push the directory again, and then repeat the command", h.Name, h.Live)
+			return &usererr.Error{Text: text, Cause: client.ErrConflict}
+		}
+	}
+	return nil
 }
 
 // eraseContents erases the chunks of the path, and the output that may quote them.

@@ -93,11 +93,7 @@ func (d *Draft) noteReclaimed() {
 // keptUpTo returns p.Kept, and the files that the pushes between the live one and p have handed over to the
 // hosts. index is that of p.
 func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) ([]string, error) {
-	live := s.dir.State().Live
-	missed := slices.DeleteFunc(slices.Clone(s.history), func(other plan.Push) bool {
-		return live.ID == "" || other.Compare(live) <= 0 || other.Compare(p) >= 0
-	})
-	kept, err := keptBy(ctx, s.conn.Store, missed)
+	kept, err := keptBy(ctx, s.conn.Store, s.missed(p))
 	return append(notIn(kept, index), p.Kept...), err
 }
 

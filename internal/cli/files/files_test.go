@@ -38,7 +38,7 @@ func TestWarningsAboutSource(t *testing.T) {
 	if got := warnings("sub/.env", "*.bak", ".git/") + warnings("sub", "/sub/.env"); got != "" {
 		t.Errorf("got %q, want no warning", got)
 	}
-	for _, pattern := range []string{filepath.Join(dir, "sub/.env"), "*.key .env"} {
+	for _, pattern := range []string{filepath.Join(dir, "sub/.env"), "*.key .env", "*.{bak"} {
 		if got := warnings(pattern); !strings.Contains(got, "matches nothing") {
 			t.Errorf("--exclude %q: got %q", pattern, got)
 		}
@@ -47,6 +47,11 @@ func TestWarningsAboutSource(t *testing.T) {
 	if got := warnings(); !strings.HasSuffix(got, "on them: a") {
 		t.Errorf("private directory: got %q", got)
 	}
+}
+
+func TestSourceMustBeDirectory(t *testing.T) {
+	_, err := ReadDir(filepath.Join(writeTree(t, tree{"a": "1"}), "a"))
+	wantError(t, err, "a push takes a directory")
 }
 
 func TestReadDir(t *testing.T) {

@@ -17,9 +17,21 @@ import (
 // rollBack pushes the files of an earlier push again.
 func (f *fleet) rollBack(m *nodetest.Machine, id string) {
 	f.t.Helper()
-	store := f.store(m)
-	content, _, err := store.Load(f.t.Context(), id)
+	content, _, err := f.store(m).Load(f.t.Context(), id)
 	must(f.t, err)
+	f.publish(m, content)
+}
+
+func (f *fleet) pushExcluding(m *nodetest.Machine, files tree, excludes ...string) {
+	f.t.Helper()
+	content, err := ReadDir(writeTree(f.t, files), excludes...)
+	must(f.t, err)
+	f.publish(m, content)
+}
+
+func (f *fleet) publish(m *nodetest.Machine, content *Content) {
+	f.t.Helper()
+	store := f.store(m)
 	draft, err := store.Prepare(f.t.Context(), content, DraftOptions{})
 	must(f.t, err)
 	_, err = store.Publish(f.t.Context(), draft, PublishOptions{Wait: time.Minute, Progress: func(string) {}})
@@ -97,6 +109,65 @@ func TestRollbackToMissedPush(t *testing.T) {
 		f.await(tree{"a": "5", "main": "own"}, f.hosts...)
 		f.rollBack(m, "")
 		f.await(tree{"a": "4", "main": "own"}, f.hosts...)
+	})
+}
+
+func TestMissedRollbackRestoresOriginal(t *testing.T) {
+	for _, excludes := range [][]string{nil, {"main"}} {
+		nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+			f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
+			f.addHosts(f.agents...)
+			m, absent := f.agents[0], f.hosts[1]
+			defer func() { f.hosts[0].kill(); absent.kill() }()
+			f.writeOwn("main")
+			f.push(m, tree{"a": "1"})
+			f.push(m, tree{"a": "2", "main": "pushed"})
+			absent.kill()
+			nodetest.Settle(time.Minute)
+			f.rollBack(m, "")
+			f.pushExcluding(m, tree{"a": "3"}, excludes...)
+			absent.start()
+			f.await(tree{"a": "3", "main": "own"}, f.hosts...)
+		})
+	}
+}
+
+func TestRollbackHandsExcludedFileBackToLateHost(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
+		f.addHosts(f.agents...)
+		m, late := f.agents[0], f.hosts[1]
+		defer func() { f.hosts[0].kill(); late.kill() }()
+		f.writeOwn("local")
+		late.kill()
+		nodetest.Settle(time.Minute)
+		f.push(m, tree{"a": "1", "local": "pushed"})
+		f.pushExcluding(m, tree{"a": "2"}, "local")
+		late.start()
+		f.await(tree{"a": "2", "local": "own"}, late)
+		f.rollBack(m, "")
+		f.await(tree{"a": "1", "local": "pushed"}, late)
+		f.rollBack(m, "")
+		f.await(tree{"a": "2", "local": "own"}, late)
+	})
+}
+
+// The node has lost the newest push, as after the restore of a backup.
+func TestEraseDoesNotRevertUnknownPush(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 1}), copies: true}
+		f.addHosts(f.agents...)
+		m := f.agents[0]
+		defer f.hosts[0].kill()
+		nodetest.Settle(10 * time.Second)
+		f.push(m, tree{"a": "1", ".env": "secret"})
+		lost := f.push(m, tree{"a": "2", ".env": "secret"})
+		must(t, f.store(m).delete(t.Context(), site.pushKey(lost.Push.ID)))
+		_, err := f.store(m).Erase(t.Context(), m.Node, ".env", PublishOptions{Wait: time.Minute, Progress: func(string) {}})
+		wantError(t, err, "push the directory again")
+		f.push(m, tree{"a": "2", ".env": "secret"})
+		f.erase(m, ".env")
+		f.await(tree{"a": "2"}, f.hosts...)
 	})
 }
 

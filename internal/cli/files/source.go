@@ -31,6 +31,9 @@ func ReadDir(dir string, excludes ...string) (*Content, error) {
 	if err != nil {
 		return nil, err
 	}
+	if info, err := os.Stat(top); err == nil && !info.IsDir() {
+		return nil, fmt.Errorf("%s is a file, but a push takes a directory; put the file in one, or store it as a key with 'meshkv put'", dir)
+	}
 	s := &source{Content: Content{chunks: make(plan.Chunks), excludes: excludes}, top: top, dirModes: make(map[string]plan.Mode), unmatched: slices.Clone(excludes)}
 	if err = fs.WalkDir(os.DirFS(top), ".", s.visit); err == nil {
 		slices.SortFunc(s.index.Files, func(a, b plan.File) int { return strings.Compare(a.Path, b.Path) })
@@ -45,12 +48,12 @@ func ReadDir(dir string, excludes ...string) (*Content, error) {
 	return &s.Content, nil
 }
 
-// warnOfPatterns names the paths and lists among the patterns that have excluded nothing. A plain name or *.bak is often
+// warnOfPatterns names the paths, lists and braces among the patterns that have excluded nothing. A plain name or *.bak is often
 // a precaution.
 func (s *source) warnOfPatterns(dir string) {
 	for _, pattern := range s.unmatched {
-		if strings.ContainsAny(strings.Trim(pattern, "/ "), "/ ") {
-			s.warnings = append(s.warnings, fmt.Sprintf("warning: --exclude %q matches nothing; give paths relative to %s, and separate patterns with commas", pattern, dir))
+		if strings.ContainsAny(strings.Trim(pattern, "/ "), "/ {}") {
+			s.warnings = append(s.warnings, fmt.Sprintf("warning: --exclude %q matches nothing; give paths relative to %s, and separate patterns with commas, without braces", pattern, dir))
 		}
 	}
 }

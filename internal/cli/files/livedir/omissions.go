@@ -20,8 +20,17 @@ type Omissions struct {
 	// FirstMs is when the same files were first pushed. The switch restores the host's files that
 	// were adopted after that, even if the directory has never held these files.
 	FirstMs int64
+	// Missed has the rollbacks between the live push and this one, oldest first.
+	Missed []Rollback
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
 	OnRemove func(name, savedAs string)
+}
+
+// A Rollback is a push that has returned to earlier files.
+type Rollback struct {
+	Push    plan.Push
+	Index   plan.Index
+	FirstMs int64 // see Omissions.FirstMs
 }
 
 // SetOmissions applies o to the candidates, switches and repairs of the tree o.ID, until the next call.
@@ -54,6 +63,19 @@ func (t *transition) mayExclude(name string) bool {
 	return t.ownOmissions().OnRemove != nil && t.pushed[name].Kind == absent && !t.erases(name)
 }
 
+// overdueOriginals returns the host's files that a missed rollback would have restored, and whose paths still have pushed files.
+func (t *transition) overdueOriginals() manifest {
+	originals := make(manifest)
+	for _, r := range t.ownOmissions().Missed {
+		for name, e := range t.ledger.displaced(versionOf(r.Index), r.FirstMs) {
+			if _, pushed := r.Index.Find(name); e.isLeaf() && t.ledger.owns(name) && !pushed && !r.Push.Leaves(name) && !t.erases(name) {
+				originals[name] = e
+			}
+		}
+	}
+	return originals
+}
+
 // handsBack reports whether a push has taken an excluded file from the host, so that a rollback
 // may restore the host's version.
 func (t *transition) handsBack(name string) bool {
@@ -75,6 +97,11 @@ func (t *transition) revertsToLeftover(name string) bool {
 
 // recordLeftovers notes the excluded files that have pushed contents, unless the host's original had the same.
 func (t *transition) recordLeftovers() {
+	for _, name := range t.ownOmissions().Kept {
+		if _, known := t.ledger.Left[name]; !known && !t.ledger.owns(name) {
+			t.ledger.Left[name] = nil // for handsBack at a host that has started after the exclusion
+		}
+	}
 	for name, pushed := range t.ledger.Owned {
 		if !t.excludes(name) || !t.disk.at(name).isLeaf() || t.isLeftover(name) {
 			continue

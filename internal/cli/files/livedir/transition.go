@@ -61,6 +61,7 @@ func (t *transition) returning() manifest {
 	maps.DeleteFunc(entries, func(name string, e entry) bool {
 		return t.erases(name) || t.excludes(name) && !(e.isLeaf() && t.handsBack(name))
 	})
+	maps.Copy(entries, t.overdueOriginals())
 	for name, e := range t.ledger.Versions[0].Displaced {
 		if t.erases(name) && e.Kind != absent {
 			entries[name] = e
