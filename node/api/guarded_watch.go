@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/op"
@@ -60,6 +61,9 @@ func (w *guardedWatch) Next(ctx context.Context) (client.Event, error) {
 	}
 	return ev, err
 }
+
+// StaleSince implements the optional method that client.WatchStaleSince calls.
+func (w *guardedWatch) StaleSince() time.Time { return client.WatchStaleSince(w.Watch) }
 
 // Close implements client.Watch.
 func (w *guardedWatch) Close() error {

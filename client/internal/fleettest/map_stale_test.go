@@ -1,0 +1,82 @@
+package fleettest
+
+import (
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
+)
+
+// A replica can sync before the member list, without which the peers' ephemeral keys are hidden.
+func TestMapOfStartingNodeIsStaleWithoutEphemeralKeys(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		seed := c.Form(nodetest.Shape{Agents: 3})[0]
+		valueOf(valueOf(seed.Node.Keyspace(t.Context(), "routes")).Put(t.Context(), "peer", nil, &client.PutOptions{Ephemeral: true}))
+		m := c.Start(node.Config{Name: "new", Join: []string{seed.JoinAddr(false)}, Durability: node.DurabilityMemory})
+		for _, outage := range []time.Duration{0, time.Second, 3 * time.Second, 8 * time.Second} {
+			nodetest.Settle(20 * time.Second)
+			m.Stop()
+			c.Net.Isolate("new")
+			time.AfterFunc(outage, c.Net.Heal)
+			m.Start()
+			ks := valueOf(open(m).Keyspace(t.Context(), "routes"))
+			routes := client.NewMap(ks, "", nil)
+			valueOf(ks.Put(t.Context(), "own", nil, &client.PutOptions{Ephemeral: true}))
+			for began, stale := time.Now(), true; stale; nodetest.Settle(5 * time.Millisecond) {
+				_, found := routes.Get("peer")
+				if _, stale = routes.Stale(); !stale && !found || time.Since(began) > time.Minute {
+					t.Fatalf("%v after an outage of %v: got stale = %v, found = %v", time.Since(began), outage, stale, found)
+				}
+			}
+			routes.Close()
+		}
+	})
+}
+
+// A write at a node that has not reached its cluster creates an eventual keyspace, whose name may turn out to be strong.
+func TestMapFollowsNameToStrongKeyspace(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		seed := c.Form(nodetest.Shape{Servers: 1})[0]
+		c.CreateStrong("routes", 1)
+		valueOf(valueOf(seed.Node.Keyspace(t.Context(), "routes")).Put(t.Context(), "strong", nil, nil))
+		c.Net.Isolate("new")
+		e := open(c.Start(node.Config{Name: "new", Join: []string{seed.JoinAddr(false)}}))
+		ks := valueOf(e.Keyspace(t.Context(), "routes"))
+		routes := client.NewMap(ks, "", nil)
+		defer routes.Close()
+		nodetest.Settle(7 * time.Second)
+		valueOf(ks.Put(t.Context(), "eventual", nil, nil))
+		hasOnly := func(m *client.Map, key string) func() bool {
+			return func() bool { _, found := m.Get(key); return found && m.Len() == 1 }
+		}
+		nodetest.Await(t, "the map has the node's own write", hasOnly(routes, "eventual"))
+
+		c.Net.Heal()
+		nodetest.Await(t, "the map has the strong keyspace", hasOnly(routes, "strong"))
+		shadowed := client.NewMap(valueOf(e.Keyspace(t.Context(), "routes"+client.EventualSuffix)), "", nil)
+		defer shadowed.Close()
+		nodetest.Await(t, "a map of the suffixed name has the eventual keyspace", hasOnly(shadowed, "eventual"))
+	})
+}
+
+func TestDialedMapIsStaleInSecuredCluster(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		machines := c.Form(nodetest.Shape{Servers: 1, Agents: 2, Secured: true})
+		valueOf(valueOf(machines[0].Node.Keyspace(t.Context(), "routes")).Put(t.Context(), "peer", nil, &client.PutOptions{Ephemeral: true}))
+		dialed := machines[1].Client(&client.DialOptions{AccessToken: machines[0].AdminToken()})
+		routes := client.NewMap(valueOf(dialed.Keyspace(t.Context(), "routes")), "", nil)
+		defer routes.Close()
+		isCurrent := func() bool { _, stale := routes.Stale(); return routes.Len() == 1 && !stale }
+		nodetest.Await(t, "the map is current", isCurrent)
+
+		c.Net.Isolate(machines[1].Name())
+		nodetest.Await(t, "the peer's key is hidden", func() bool { return routes.Len() == 0 })
+		if _, stale := routes.Stale(); !stale {
+			t.Error("the map is not stale")
+		}
+		c.Net.Heal()
+		nodetest.Await(t, "the map is current again", isCurrent)
+	})
+}
