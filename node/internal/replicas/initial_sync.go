@@ -137,7 +137,7 @@ func (s *Set) Watch(r *Replica, c *client.Call, bySuffix bool) (client.Watch, er
 	}
 	watch := &replicaWatch{Watch: w, replica: r, set: s}
 	if !bySuffix {
-		r.plainWatches.Store(watch, nil)
+		r.plainWatches.add(watch)
 		r.endShadowedWatches()
 	}
 	return watch, nil

@@ -26,7 +26,7 @@ type Replica struct {
 	// HandoffMu is held while the replica's data is being handed off to other nodes.
 	HandoffMu sync.Mutex
 
-	plainWatches sync.Map // a set of the *replicaWatch values that end when the replica is shadowed
+	plainWatches watchSet // the watches that end when the replica is shadowed
 
 	machine  *knowledge.Replica               // protected by view.mu
 	counted  headcount                        // protected by view.mu

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,8 +33,7 @@ func (r *Replica) endShadowedWatches() {
 	if !r.Shadowed() {
 		return
 	}
-	for key := range r.plainWatches.Range {
-		w := key.(*replicaWatch)
+	for w := range r.plainWatches.takeAll() {
 		w.shadowed.Store(true)
 		w.Close()
 	}
@@ -41,7 +41,7 @@ func (r *Replica) endShadowedWatches() {
 
 // Close implements client.Watch.
 func (w *replicaWatch) Close() error {
-	w.replica.plainWatches.Delete(w)
+	w.replica.plainWatches.remove(w)
 	return w.Watch.Close()
 }
 
@@ -81,4 +81,34 @@ func (r *Replica) explain(err error) error {
 		return system.ErrRemoved(r.ID.Name)
 	}
 	return fmt.Errorf("%w: this node no longer has a replica of keyspace %s", client.ErrUnavailable, r.ID.Name)
+}
+
+// A watchSet is safe for concurrent use. The zero value is empty.
+type watchSet struct {
+	mu      sync.Mutex
+	watches map[*replicaWatch]bool
+}
+
+func (s *watchSet) add(w *replicaWatch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.watches == nil {
+		s.watches = make(map[*replicaWatch]bool)
+	}
+	s.watches[w] = true
+}
+
+func (s *watchSet) remove(w *replicaWatch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.watches, w)
+}
+
+// takeAll empties the set, and returns what it had.
+func (s *watchSet) takeAll() map[*replicaWatch]bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := s.watches
+	s.watches = nil
+	return all
 }
