@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 )
@@ -47,7 +49,8 @@ func (c *Call) Txn(first bool) *Txn {
 	}
 	var held []Compare
 	if guard != (LockToken{}) {
-		held = []Compare{Guard(guard.Lock, guard.Token)}
+		// The token 0 would match a lock that is not held, so use one that is never issued.
+		held = []Compare{Guard(guard.Lock, cmp.Or(guard.Token, math.MaxUint64))}
 		t.Compares = held
 	}
 	// Require that the key does not exist.
