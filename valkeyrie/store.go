@@ -174,7 +174,8 @@ func (s *Store) List(ctx context.Context, directory string, o *store.ReadOptions
 }
 
 // Put implements store.Store. A key written with KeepAlive exists while the store is
-// open, and for at most its TTL afterwards.
+// open, and for at most its TTL afterwards. As with an etcd lease, it also expires if the store
+// cannot reach a quorum for its TTL. Watch such a key, and write it again if it is deleted.
 func (s *Store) Put(ctx context.Context, key string, value []byte, o *store.WriteOptions) error {
 	_, err := s.put(ctx, key, value, o, client.PutOptions{})
 	return storeError(err)
