@@ -18,6 +18,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/meshkv/meshkv/client/wire"
@@ -404,7 +405,9 @@ func (c *Client) upgrade(nc net.Conn, addr string) (*conn, error) {
 	}
 	r := bufio.NewReaderSize(nc, 64<<10)
 	resp, err := http.ReadResponse(r, nil)
-	if err != nil {
+	if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return nil, fmt.Errorf("connect to %s: %w: no HTTP response (is this a node's API port?): %w", addr, ErrUnavailable, netCause(err))
+	} else if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w: %w", addr, ErrUnavailable, netCause(err))
 	}
 	if resp.StatusCode != http.StatusSwitchingProtocols {

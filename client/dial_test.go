@@ -44,6 +44,18 @@ func TestDialErrorNamesTheAddressOnce(t *testing.T) {
 }
 
 // With several addresses, the dial error says that all of them failed.
+// The mesh port closes a connection that starts with an HTTP request.
+func TestDialErrorQuestionsThePort(t *testing.T) {
+	near, far := net.Pipe()
+	go func() {
+		defer far.Close()
+		http.ReadRequest(bufio.NewReader(far))
+	}()
+	if _, err := new(Client).upgrade(near, "host:7950"); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "API port") {
+		t.Errorf("got %v, want a question about the port", err)
+	}
+}
+
 func TestDialErrorOfSeveralNodes(t *testing.T) {
 	refuse := func(_ context.Context, addr string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
 	_, err := Dial(t.Context(), "a:1,b:2,c:3", &DialOptions{DialTo: refuse})

@@ -205,6 +205,7 @@ func TestNotes(t *testing.T) {
 			{[]string{"log append config/l a b c"}, "log cap config/l 1", "dropped the oldest 2 of the 3 entries"},
 			{nil, "log cap config/l 5", ""},
 			{nil, "undo config/other --since 10s", "has such a change\n"},
+			{nil, "undo config --since 1h --node typo", "no change that was made at node"},
 			{nil, "undo jobs --since 10s", "no key in jobs has such a change"},
 			{nil, "keyspace rollback config --to 10s --prefix config/", "repeats the keyspace's name"},
 			{nil, "keyspace create config", "already existed"},

@@ -138,6 +138,8 @@ func (a *app) revert(ctx context.Context, o transfer.UndoOptions, yes bool) (tra
 			hint = "; there are changes by " + display.Printable(strings.Join(done.OtherClients, ", "))
 		}
 		fmt.Fprintf(a.stderr, "meshkv: the selection has no change by client %q%s\n", o.Request.Client, hint)
+	case o.Request.Node != "":
+		a.note(fmt.Sprintf("the selection has no change that was made at node %q; 'meshkv history %s --since TIME' shows the origin of each change", o.Request.Node, o.Keyspace))
 	case o.Prefix != "":
 		a.note(fmt.Sprintf("no key that starts with %q has such a change%s", o.Prefix, notes.PrefixHint(o.Keyspace, o.Prefix)))
 	default:
