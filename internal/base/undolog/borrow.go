@@ -115,7 +115,7 @@ type logIndex struct {
 
 	oldest         uint64   // the number of the oldest segment that has been read
 	timely, late   writeSet // the records that have an author
-	removedEarlier writeSet // the cells that were gone at atMs, whoever had removed them
+	removedEarlier writeSet // the cells that were gone at atMs, whichever node had removed them
 	missedSinceMs  int64    // when the oldest write that has arrived after atMs was made, as far as is known
 }
 

@@ -69,7 +69,7 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
 		return incompleteError{err}
 	}
-	if omissions.Missed, err = s.missedRollbacks(ctx, p); err != nil {
+	if omissions.Missed, err = s.missedSinceRollback(ctx, p); err != nil {
 		return incompleteError{err}
 	}
 	if s.missedPrunedPush(p) {
@@ -87,22 +87,28 @@ func (s *syncer) missed(p plan.Push) plan.History {
 	})
 }
 
-// missedRollbacks returns the missed pushes that have returned to files from before the live push, oldest first.
-func (s *syncer) missedRollbacks(ctx context.Context, p plan.Push) (all []livedir.Rollback, _ error) {
-	live, chunks := s.dir.State().Live, make(plan.Chunks)
-	for _, r := range slices.Backward(s.missed(p)) {
-		firstMs := s.history.FirstMs(r)
-		if r.State != plan.Complete || firstMs >= live.TimeMs || r.Contents() == live.Contents() {
+// missedSinceRollback returns livedir.Omissions.Missed for p.
+func (s *syncer) missedSinceRollback(ctx context.Context, p plan.Push) (all []livedir.MissedPush, _ error) {
+	if !s.Disk.Copy {
+		return nil, nil
+	}
+	live := s.dir.State().Live
+	for _, q := range slices.Backward(s.missed(p)) {
+		firstMs := s.history.FirstMs(q)
+		isRollback := firstMs < live.TimeMs && q.Contents() != live.Contents()
+		if q.State != plan.Complete || !isRollback && len(all) == 0 {
 			continue
 		}
-		index, err := s.conn.fetchIndex(ctx, chunks, r)
-		if errors.Is(err, errMissingChunk) { // the host must not wait for a superseded push, which may be about to be pruned
-			s.Logger.Warn("the files of a missed rollback are unknown, so any original that it has restored stays in the state directory", "push", r.ID)
-			continue
-		} else if err != nil {
+		chunks := make(plan.Chunks)
+		if err := s.conn.fetch(ctx, chunks, q.Index); err != nil && !errors.Is(err, errMissingChunk) {
 			return nil, err
 		}
-		all = append(all, livedir.Rollback{Push: r, Index: index, FirstMs: firstMs})
+		index, err := plan.DecodeIndex(chunks.Join(q.Index))
+		if err != nil { // a superseded push must not hold up a newer one
+			s.Logger.Warn("the files of a missed push are unknown, so an original that it has restored may stay in the state directory", "push", q.ID, "err", err)
+			continue
+		}
+		all = append(all, livedir.MissedPush{Push: q, Index: index, FirstMs: firstMs})
 	}
 	return all, nil
 }

@@ -86,7 +86,7 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 func checkLivePushes(snap Snapshot) error {
 	for _, h := range snap.Hosts {
 		if _, known := snap.Pushes.Find(h.Live); h.Online && !h.Failed && h.Live != "" && !known {
-			text := fmt.Sprintf("host %s runs push %s, which this node does not have; push the directory again, and then repeat the command", h.Name, h.Live)
+			text := fmt.Sprintf("host %s runs push %s, which this node does not have; repeat the command in a minute, and if a restore has lost that push, first push the directory again", h.Name, h.Live)
 			return &usererr.Error{Text: text, Cause: client.ErrConflict}
 		}
 	}

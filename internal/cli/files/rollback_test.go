@@ -132,6 +132,41 @@ func TestMissedRollbackRestoresOriginal(t *testing.T) {
 	}
 }
 
+// A file that a push has removed on purpose stays removed, whichever pushes a host has missed.
+func TestRemovalSurvivesMissedPushes(t *testing.T) {
+	for name, run := range map[string]func(f *fleet, m *nodetest.Machine, absent *host){
+		"adopted again": func(f *fleet, m *nodetest.Machine, absent *host) {
+			f.rollBack(m, "")
+			f.push(m, tree{"a": "3", "main": "again"})
+			f.push(m, tree{"a": "last"})
+			absent.start()
+		},
+		"rollback to the removal": func(f *fleet, m *nodetest.Machine, absent *host) {
+			removal := f.push(m, tree{"a": "last"})
+			f.rollBack(m, "")
+			absent.start()
+			nodetest.Settle(time.Minute)
+			f.rollBack(m, removal.Push.ID)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
+				f.addHosts(f.agents...)
+				m, absent := f.agents[0], f.hosts[1]
+				defer func() { f.hosts[0].kill(); absent.kill() }()
+				f.writeOwn("main")
+				f.push(m, tree{"a": "1"})
+				f.push(m, tree{"a": "2", "main": "pushed"})
+				absent.kill()
+				nodetest.Settle(time.Minute)
+				run(f, m, absent)
+				f.await(tree{"a": "last"}, f.hosts...)
+			})
+		})
+	}
+}
+
 func TestRollbackHandsExcludedFileBackToLateHost(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}

@@ -49,8 +49,10 @@ type ledger struct {
 
 // A version is a set of pushed files that the directory has held.
 type version struct {
-	Index  plan.Hash `json:"index"`
-	TimeMs int64     `json:"time_ms,omitempty"` // of the last push that brought the version
+	Index plan.Hash `json:"index"`
+	// FirstMs and LastMs are the times of the first and the last push that brought the version here.
+	FirstMs int64 `json:"first_ms,omitempty"`
+	LastMs  int64 `json:"last_ms,omitempty"`
 	// Displaced has the host's entries that later switches have replaced. A return to the version restores them.
 	Displaced manifest `json:"displaced"`
 }
@@ -115,17 +117,19 @@ func (l *ledger) held(index plan.Hash) version {
 
 // displaced returns the host's entries that a switch to a version restores. The directory may never have held that
 // version, if sync has started later or an erasure has rewritten it. If it is older than one that the directory has held,
-// the newest version that is not newer stands in for it.
+// the version that the directory held last before that time stands in for it.
 func (l *ledger) displaced(index plan.Hash, firstMs int64) manifest {
 	if v := l.held(index); v.Displaced != nil || firstMs == 0 {
 		return v.Displaced
 	}
-	standIn, isReturn := l.Versions[0], false
+	standIn, standInMs, isReturn := l.Versions[0], int64(0), false
 	for _, v := range l.Versions[1:] {
-		if v.TimeMs > firstMs {
-			isReturn = true
-		} else if v.TimeMs > standIn.TimeMs {
-			standIn = v
+		heldMs := v.LastMs
+		if heldMs > firstMs {
+			heldMs, isReturn = v.FirstMs, true
+		}
+		if standInMs < heldMs && heldMs <= firstMs {
+			standIn, standInMs = v, heldMs
 		}
 	}
 	if !isReturn {
@@ -174,9 +178,9 @@ func (l *ledger) settle(id string, index plan.Hash, timeMs int64, pushed manifes
 		clear(l.Versions[0].Displaced)
 		return
 	}
-	timeMs = cmp.Or(timeMs, l.held(index).TimeMs)
+	before := l.held(index)
 	l.Versions = slices.DeleteFunc(l.Versions, func(v version) bool { return v.Index == index })
-	l.Versions = append(l.Versions, version{index, timeMs, make(manifest)})
+	l.Versions = append(l.Versions, version{index, cmp.Or(before.FirstMs, timeMs), cmp.Or(timeMs, before.LastMs), make(manifest)})
 	if len(l.Versions) > maxVersions {
 		l.Versions = slices.Delete(l.Versions, 1, 2)
 	}

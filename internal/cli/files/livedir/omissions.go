@@ -20,14 +20,14 @@ type Omissions struct {
 	// FirstMs is when the same files were first pushed. The switch restores the host's files that
 	// were adopted after that, even if the directory has never held these files.
 	FirstMs int64
-	// Missed has the rollbacks between the live push and this one, oldest first.
-	Missed []Rollback
+	// Missed has the pushes between the live one and this one, oldest first. It starts with a rollback.
+	Missed []MissedPush
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
 	OnRemove func(name, savedAs string)
 }
 
-// A Rollback is a push that has returned to earlier files.
-type Rollback struct {
+// A MissedPush is a complete push that the directory has skipped.
+type MissedPush struct {
 	Push    plan.Push
 	Index   plan.Index
 	FirstMs int64 // see Omissions.FirstMs
@@ -68,9 +68,12 @@ func (t *transition) overdueOriginals() manifest {
 	originals := make(manifest)
 	for _, r := range t.ownOmissions().Missed {
 		for name, e := range t.ledger.displaced(versionOf(r.Index), r.FirstMs) {
-			if _, pushed := r.Index.Find(name); e.isLeaf() && t.ledger.owns(name) && !pushed && !r.Push.Leaves(name) && !t.erases(name) {
+			if e.isLeaf() && t.ledger.owns(name) && !r.Push.Leaves(name) && !t.erases(name) {
 				originals[name] = e
 			}
+		}
+		for _, f := range r.Index.Files {
+			delete(originals, f.Path)
 		}
 	}
 	return originals
