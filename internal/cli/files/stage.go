@@ -105,8 +105,7 @@ func (p *pusher) judge(progress plan.Progress) (passed bool, _ error) {
 	now := time.Now()
 	history, _ := p.decodePushes(p.pushes.Range(""))
 	successor, superseded := history.Successor(p.Push, now)
-	_, stale := p.hosts.Stale()
-	mayWiden := !stale || p.Push.State != plan.Staged // old reports may hide a failure
+	mayWiden := p.Push.State != plan.Staged || !p.mayMissReports() // old reports may hide a failure
 	switch {
 	case len(progress.Failed) > 0:
 		return false, rejectedError{describeFailures(progress.Failed)}
@@ -120,6 +119,17 @@ func (p *pusher) judge(progress plan.Progress) (passed bool, _ error) {
 		return false, fmt.Errorf("the reports of the hosts cannot be read: %w", p.hosts.Err())
 	}
 	return false, nil
+}
+
+// mayMissReports reports whether a host of the staged push may have a newer report than the pusher has. A node that is
+// cut off, as when its only peer is down, still has those of its own hosts.
+func (p *pusher) mayMissReports() bool {
+	if _, stale := p.hosts.Stale(); !stale {
+		return false
+	}
+	return p.hosts.Err() != nil || slices.ContainsFunc(p.decodeHosts(p.hosts.Range("")), func(h plan.Host) bool {
+		return h.Node != p.node && slices.Contains(p.Push.Hosts, h.Name)
+	})
 }
 
 // dropOut returns the pending hosts that the push no longer waits for. A plain push gives up on
