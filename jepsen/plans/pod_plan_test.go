@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// healTimeout is how long after the last event the replicas may take to be healthy.
-	healTimeout = time.Minute
+	// healTimeout is how long after the last event the replicas may take to be healthy. Two groups that have never
+	// met may find each other only when they resolve their seed again, after a minute. The old leader's lease must then expire.
+	healTimeout = 90 * time.Second
 	// healthyTime is how long they must then stay healthy.
 	healthyTime = 5 * time.Second
 )
