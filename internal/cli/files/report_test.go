@@ -204,9 +204,9 @@ func TestPendingReloadOutlastsARestart(t *testing.T) {
 }
 
 func TestPendingReloadOutlastsARunWithoutTheCommand(t *testing.T) {
-	runFleet(t, 1, func(t *testing.T, f *fleet) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) { // --once waits while its node has no peer
 		f.copies = true
-		f.addHosts(f.agents...)
+		f.addHosts(f.agents[0])
 		h := f.hosts[0]
 		f.push(h.Machine, v1)
 		h.kill()
@@ -220,8 +220,8 @@ func TestPendingReloadOutlastsARunWithoutTheCommand(t *testing.T) {
 }
 
 func TestPushAppliedWithoutTheCommandIsReloadedLater(t *testing.T) {
-	runLayouts(t, 1, func(t *testing.T, f *fleet) {
-		f.addHosts(f.agents...)
+	runLayouts(t, 2, func(t *testing.T, f *fleet) { // --once waits while its node has no peer
+		f.addHosts(f.agents[0])
 		h := f.hosts[0]
 		f.push(h.Machine, v1)
 		h.kill()
