@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -69,8 +68,10 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
 		return incompleteError{err}
 	}
-	if omissions.Missed, err = s.missedSinceRollback(ctx, p); err != nil {
-		return incompleteError{err}
+	if omissions.Restored = p.Restored; p.Restored == nil {
+		if omissions.Restored, err = s.history.UpTo(p).Restored(s.conn.pathsOf(ctx)); err != nil {
+			return incompleteError{err}
+		}
 	}
 	if s.missedPrunedPush(p) {
 		omissions.OnRemove = s.noteRemoval
@@ -85,32 +86,6 @@ func (s *syncer) missed(p plan.Push) plan.History {
 	return slices.DeleteFunc(slices.Clone(s.history), func(other plan.Push) bool {
 		return live.ID == "" || other.Compare(live) <= 0 || other.Compare(p) >= 0
 	})
-}
-
-// missedSinceRollback returns livedir.Omissions.Missed for p.
-func (s *syncer) missedSinceRollback(ctx context.Context, p plan.Push) (all []livedir.MissedPush, _ error) {
-	if !s.Disk.Copy {
-		return nil, nil
-	}
-	live := s.dir.State().Live
-	for _, q := range slices.Backward(s.missed(p)) {
-		firstMs := s.history.FirstMs(q)
-		isRollback := firstMs < live.TimeMs && q.Contents() != live.Contents()
-		if q.State != plan.Complete || !isRollback && len(all) == 0 {
-			continue
-		}
-		chunks := make(plan.Chunks)
-		if err := s.conn.fetch(ctx, chunks, q.Index); err != nil && !errors.Is(err, errMissingChunk) {
-			return nil, err
-		}
-		index, err := plan.DecodeIndex(chunks.Join(q.Index))
-		if err != nil { // a superseded push must not hold up a newer one
-			s.Logger.Warn("the files of a missed push are unknown, so an original that it has restored may stay in the state directory", "push", q.ID, "err", err)
-			continue
-		}
-		all = append(all, livedir.MissedPush{Push: q, Index: index, FirstMs: firstMs})
-	}
-	return all, nil
 }
 
 // download returns the index of a push, and completes chunks with its contents.

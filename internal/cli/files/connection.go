@@ -32,11 +32,11 @@ type connection struct {
 	*Store
 	node Node
 	hostName
-	pushes *client.Map
-	online client.Hold // nil until the first report
+	pushes, erasures *client.Map
+	online           client.Hold // nil until the first report
 }
 
-// connect dials the node. It notifies changed whenever a push record changes.
+// connect dials the node. It notifies changed whenever the record of a push or an erasure changes.
 func connect(ctx context.Context, o *SyncOptions, dir *livedir.Dir, changed chan<- struct{}) (*connection, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -50,11 +50,14 @@ func connect(ctx context.Context, o *SyncOptions, dir *livedir.Dir, changed chan
 		return nil, err
 	}
 	c := &connection{Store: store, node: node, hostName: newHostName(cmp.Or(o.Host, store.node), store.nodeID, dir)}
-	c.pushes = client.NewMap(store.ks, o.Source.pushKey(""), &client.MapOptions{OnChange: func(client.MapChange) { wait.Notify(changed) }})
-	select { // with only some of the records, sync would apply old pushes one after the other
-	case <-c.pushes.Synced():
-	case <-c.pushes.Done():
-	case <-ctx.Done():
+	follow := &client.MapOptions{OnChange: func(client.MapChange) { wait.Notify(changed) }}
+	c.pushes, c.erasures = client.NewMap(store.ks, o.Source.pushKey(""), follow), client.NewMap(store.ks, o.Source.erasuresPrefix(), follow)
+	for _, records := range []*client.Map{c.pushes, c.erasures} {
+		select { // with only some of the records, sync would apply old pushes one after the other
+		case <-records.Synced():
+		case <-records.Done():
+		case <-ctx.Done():
+		}
 	}
 	return c, nil
 }
@@ -63,6 +66,7 @@ func connect(ctx context.Context, o *SyncOptions, dir *livedir.Dir, changed chan
 func (c *connection) close() {
 	c.node.Close()
 	c.pushes.Close()
+	c.erasures.Close()
 }
 
 // publish stores the host's report unless the node has it, and marks the host as online.

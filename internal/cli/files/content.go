@@ -16,9 +16,8 @@ type Content struct {
 	chunks   plan.Chunks
 	bytes    int64
 	excludes plan.Excludes
-	kept     []string // Push.Kept of the push that the files come from
-	firstMs  int64    // when those files were first pushed
-	warnings []string // about the source directory
+	origin   plan.Push // the earlier push that the files come from, if any
+	warnings []string  // about the source directory
 }
 
 // Load returns the files of an earlier push. The ID "" selects the newest complete push that a host
@@ -42,7 +41,7 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	var c *Content
 	index, err := s.fetchIndex(ctx, make(plan.Chunks), p)
 	if err == nil {
-		c, err = s.contentOf(ctx, withoutErased(index, p, snap.Pushes))
+		c, err = s.contentOf(ctx, withoutErased(index, p, snap.Erasures))
 	}
 	if err == nil && len(c.index.Files) == 0 {
 		err = errors.New("all its files have been erased; pass --to with another push")
@@ -52,16 +51,16 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	}
 	current, _ := snap.Pushes.Current()
 	c.excludes = current.Excludes.Outside(index) // for the hosts that have missed the current push
-	c.kept, c.firstMs = p.Kept, snap.Pushes.FirstMs(p)
+	c.origin = p
 	return c, p, nil
 }
 
-// withoutErased returns the index of p without the paths that later pushes have erased. An erasure cannot rewrite a
+// withoutErased returns the index of p without the paths that were erased later. An erasure cannot rewrite a
 // push that has not reached its node.
-func withoutErased(index plan.Index, p plan.Push, all plan.History) plan.Index {
-	for _, later := range all {
-		if later.Erased != "" && later.Compare(p) > 0 {
-			index, _ = index.Without(later.Erased)
+func withoutErased(index plan.Index, p plan.Push, erasures []plan.Erasure) plan.Index {
+	for _, e := range erasures {
+		if e.TimeMs > p.TimeMs {
+			index, _ = index.Without(e.Path)
 		}
 	}
 	return index
@@ -97,5 +96,5 @@ func (s *Store) contentOf(ctx context.Context, index plan.Index) (*Content, erro
 
 // record returns the part of a push record that describes c, and adds the index to the chunks.
 func (c *Content) record() plan.Push {
-	return plan.Push{Format: c.index.Format(), Index: c.chunks.Add(c.index.Encode()), Files: len(c.index.Files), Bytes: c.bytes, Excludes: c.excludes, RestoresMs: c.firstMs}
+	return plan.Push{Format: c.index.Format(), Index: c.chunks.Add(c.index.Encode()), Files: len(c.index.Files), Bytes: c.bytes, Excludes: c.excludes}
 }

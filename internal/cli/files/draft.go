@@ -70,7 +70,14 @@ func (s *Store) Prepare(ctx context.Context, content *Content, o DraftOptions) (
 	if err := s.readBase(ctx, d); err != nil {
 		return nil, err
 	}
-	if err := s.carryExclusions(ctx, d); err != nil {
+	kept, err := keptBy(ctx, s, snap.Pushes)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.carryExclusions(ctx, d, kept); err != nil {
+		return nil, err
+	}
+	if err := s.carryRestorations(ctx, d, kept); err != nil {
 		return nil, err
 	}
 	d.Changes = plan.Changes(d.base, content.index)
@@ -225,13 +232,6 @@ func (d *Draft) noteOpenModes() {
 	}
 }
 
-// isRollback reports whether the draft has the files of an earlier push.
-func (d *Draft) isRollback() bool {
-	return d.record.RestoresMs != 0 || slices.ContainsFunc(d.snap.Pushes, func(p plan.Push) bool {
-		return p.State == plan.Complete && p.Contents() == d.record.Contents()
-	})
-}
-
 // noteCopyEffects explains what the list of changes does not show about the hosts with --copy.
 func (d *Draft) noteCopyEffects() {
 	if !slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Copy }) {
@@ -239,7 +239,7 @@ func (d *Draft) noteCopyEffects() {
 	}
 	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil && !d.record.Leaves(c.Path) }) {
 		note := "a host that had a removed file before sync adopted it keeps the original in its state directory, under originals/"
-		if d.isRollback() {
+		if _, isRollback := d.origin(); isRollback {
 			note = "these files were pushed before, so a host gets its own version of a removed file back if sync has adopted that since; to remove it too, delete it on the host"
 		}
 		d.Notes = append(d.Notes, note)

@@ -55,7 +55,7 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 		err = checkLivePushes(snap)
 	}
 	if err == nil {
-		err = e.search(ctx, snap.Pushes)
+		err = e.search(ctx, snap)
 	}
 	if err == nil && len(e.Keys) > 0 { // this spares the current value, and so only tests the permission
 		err = e.erasePast(ctx, e.Keys[0])
@@ -140,8 +140,8 @@ func (e *erasure) erasePast(ctx context.Context, key string) error {
 }
 
 // search finds the pushes and the chunks that have the path.
-func (e *erasure) search(ctx context.Context, pushes plan.History) error {
-	for _, p := range pushes {
+func (e *erasure) search(ctx context.Context, snap Snapshot) error {
+	for _, p := range snap.Pushes {
 		if err := e.searchPush(ctx, p); err != nil {
 			return err
 		}
@@ -152,7 +152,7 @@ func (e *erasure) search(ctx context.Context, pushes plan.History) error {
 	if len(e.rest)+len(e.doomed) == 0 && e.Unsearched != nil {
 		return e.Unsearched
 	}
-	repeated := slices.ContainsFunc(pushes, func(p plan.Push) bool { return p.Erased == e.path })
+	repeated := slices.ContainsFunc(snap.Erasures, func(earlier plan.Erasure) bool { return earlier.Path == e.path })
 	if len(e.rest)+len(e.doomed) == 0 && !repeated {
 		return &usererr.Error{Text: fmt.Sprintf("no push of %s has that path; give it relative to the pushed directory", e.addr), Cause: client.ErrNotFound}
 	}
@@ -173,7 +173,7 @@ func (e *erasure) search(ctx context.Context, pushes plan.History) error {
 		e.opts.Progress("warning: these files have had the same contents, which stay until you erase them too: " + plan.ListNames(slices.Sorted(maps.Keys(twins))))
 	}
 	if repeated {
-		return e.searchStrays(ctx, pushes)
+		return e.searchStrays(ctx, snap.Pushes)
 	}
 	return nil
 }
@@ -321,7 +321,10 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 			e.opts.Progress(h.Name + " runs version 0.5, so check its DIR/.meshkv/edited for saved copies")
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return e.put(ctx, e.addr.erasureKey(e.path), result.Push.Erasure().Encode(), &client.PutOptions{Durable: true, HideSiblings: true})
 }
 
 // isPublished reports whether the newest push has already erased the path, and no host needs another attempt.

@@ -277,7 +277,7 @@ func TestHostSavesFileOfPrunedExclusion(t *testing.T) {
 		must(t, err)
 		conn.Close()
 		h.Machine.Stop()
-		time.Sleep(2 * plan.ErasureLife)
+		time.Sleep(60 * 24 * time.Hour)
 		h.Machine.Start()
 		h.start()
 		f.await(tree{"a": "3"}, h)

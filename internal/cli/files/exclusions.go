@@ -11,18 +11,15 @@ import (
 
 // carryExclusions lists in the record all files that were handed over to the hosts, so that a
 // host keeps them even if it has missed or rejected the push that excluded them.
-func (s *Store) carryExclusions(ctx context.Context, d *Draft) error {
+// earlier has the files of the earlier exclusions.
+func (s *Store) carryExclusions(ctx context.Context, d *Draft, earlier []string) error {
 	excluded, err := s.excludedFiles(ctx, d)
-	if err != nil {
-		return err
-	}
-	earlier, err := keptBy(ctx, s, d.snap.Pushes)
 	if err != nil {
 		return err
 	}
 	running, _ := d.snap.Pushes.Find(d.record.Replaces) // differs if no host has accepted the base
 	var dropped []string
-	d.record.Kept, dropped = plan.KeptPaths(slices.Concat(excluded, d.content.kept, earlier, running.Kept), d.content.index)
+	d.record.Kept, dropped = plan.AbsentPaths(slices.Concat(excluded, d.content.origin.Kept, earlier, running.Kept), d.content.index)
 	if len(dropped) > 0 {
 		d.Notes = append(d.Notes, "warning: later pushes cannot remember this many excluded files, so keep passing --exclude for these until every host is up to date: "+plan.ListNames(dropped))
 	}
@@ -142,6 +139,6 @@ func keptBy(ctx context.Context, s *Store, pushes []plan.Push) (kept []string, _
 
 // notIn returns the distinct paths that index lacks.
 func notIn(paths []string, index plan.Index) []string {
-	fitting, rest := plan.KeptPaths(paths, index)
+	fitting, rest := plan.AbsentPaths(paths, index)
 	return append(fitting, rest...) // unlike a record, this list has no limit
 }

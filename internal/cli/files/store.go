@@ -6,6 +6,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,9 +43,13 @@ func (a Address) String() string { return a.Keyspace + "/" + a.Name }
 const root = managed.FilesPrefix
 
 // The keys of a directory. docs/design/files.md describes their values.
-func (a Address) prefix() string               { return root + a.Name + "/" }
-func (a Address) pushKey(id string) string     { return a.prefix() + "pushes/" + id }
-func (a Address) chunkKey(h plan.Hash) string  { return a.prefix() + managed.FilesChunks + string(h) }
+func (a Address) prefix() string              { return root + a.Name + "/" }
+func (a Address) pushKey(id string) string    { return a.prefix() + "pushes/" + id }
+func (a Address) chunkKey(h plan.Hash) string { return a.prefix() + managed.FilesChunks + string(h) }
+func (a Address) erasuresPrefix() string      { return a.prefix() + "erasures/" }
+func (a Address) erasureKey(path string) string {
+	return a.erasuresPrefix() + string(plan.Sum([]byte(path)))
+}
 func (a Address) hostsPrefix() string          { return a.prefix() + "hosts/" }
 func (a Address) reportKey(host string) string { return a.hostsPrefix() + host + "/report" }
 func (a Address) onlineKey(host string) string { return a.hostsPrefix() + host + "/online" }
@@ -98,11 +103,12 @@ type Snapshot struct {
 	Hosts  []plan.Host // sorted by name
 	// Departed has the hosts whose nodes have left the cluster. Hosts omits them.
 	Departed []plan.Host
-	// Unreadable describes a push record that this version cannot decode, if there is one.
+	Erasures []plan.Erasure
+	// Unreadable describes a record that this version cannot decode, if there is one.
 	Unreadable error
 }
 
-// Snapshot reads the pushes and the reports.
+// Snapshot reads the pushes, the erasures and the reports.
 func (s *Store) Snapshot(ctx context.Context) (snap Snapshot, err error) {
 	pushes, err := s.list(ctx, s.addr.pushKey(""), nil)
 	if err != nil {
@@ -112,7 +118,13 @@ func (s *Store) Snapshot(ctx context.Context) (snap Snapshot, err error) {
 	if err != nil {
 		return snap, err
 	}
+	erasures, err := s.list(ctx, s.addr.erasuresPrefix(), nil)
+	if err != nil {
+		return snap, err
+	}
 	snap.Pushes, snap.Unreadable = s.decodePushes(slices.Values(pushes))
+	stored, err := s.decodeErasures(slices.Values(erasures))
+	snap.Erasures, snap.Unreadable = snap.Pushes.Erasures(stored), cmp.Or(snap.Unreadable, err)
 	snap.Hosts, snap.Departed, err = s.splitDeparted(ctx, s.decodeHosts(slices.Values(hosts)))
 	return snap, err
 }
@@ -133,6 +145,17 @@ func (s *Store) decodePushes(entries iter.Seq[client.Entry]) (h plan.History, un
 		h = append(h, p)
 	}
 	return plan.Merge(h), unreadable
+}
+
+func (s *Store) decodeErasures(entries iter.Seq[client.Entry]) (all []plan.Erasure, unreadable error) {
+	for e := range entries {
+		if erasure, err := plan.DecodeErasure(e.Value); err != nil {
+			unreadable = fmt.Errorf("cannot read %s/%s: %w", s.addr.Keyspace, e.Key, err)
+		} else {
+			all = append(all, erasure)
+		}
+	}
+	return all, unreadable
 }
 
 // decodeHosts expects the entries in key order, in which the keys of a host are adjacent.

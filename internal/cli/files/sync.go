@@ -1,6 +1,7 @@
 package files
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -55,6 +56,7 @@ type syncer struct {
 
 	setbacks     map[string]setback // by push ID; a restart forgets them, and so retries every push
 	history      plan.History       // as of the current step
+	erasures     []plan.Erasure     // likewise
 	informed     bool               // history comes from a node that is in sync
 	health       healthWatch
 	modified     []string // the files that differed from the live push when they were last hashed
@@ -119,7 +121,7 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	}
 	s.informed = s.conn != nil && s.conn.inSync()
 	s.history, err = s.refresh()
-	s.note(readActivity, err)
+	s.note(readActivity, errors.Join(err, s.refreshErasures()))
 	s.eraseSaved(ctx)
 	s.observeHealth(ctx)
 
@@ -187,7 +189,7 @@ func (s *syncer) connect(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err = s.conn.pushes.Err(); err != nil {
+	if err = cmp.Or(s.conn.pushes.Err(), s.conn.erasures.Err()); err != nil {
 		s.disconnect()
 	}
 	return err

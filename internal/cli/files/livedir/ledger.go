@@ -35,6 +35,8 @@ type ledger struct {
 	// Versions lists what the directory has held: first no push, and then the most recent one last.
 	Versions []version `json:"versions"`
 	Adopted  bool      `json:"adopted,omitempty"` // a push has replaced a file of the host
+	// Originals has the file that the host had at a path when a push last took it over, until a switch restores it.
+	Originals manifest `json:"originals"`
 	// Limits has the most that a push may grant at each path that the host has made private.
 	Limits map[string]fs.FileMode `json:"limits"`
 	// Removed has the last attributes of the files and directories that a push has removed, in case they return.
@@ -50,9 +52,6 @@ type ledger struct {
 // A version is a set of pushed files that the directory has held.
 type version struct {
 	Index plan.Hash `json:"index"`
-	// FirstMs and LastMs are the times of the first and the last push that brought the version here.
-	FirstMs int64 `json:"first_ms,omitempty"`
-	LastMs  int64 `json:"last_ms,omitempty"`
 	// Displaced has the host's entries that later switches have replaced. A return to the version restores them.
 	Displaced manifest `json:"displaced"`
 }
@@ -63,7 +62,7 @@ func newLedger() ledger {
 	return ledger{
 		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
 		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Limits: make(map[string]fs.FileMode),
-		Removed: make(manifest), Left: make(map[string][]string),
+		Originals: make(manifest), Removed: make(manifest), Left: make(map[string][]string),
 		Versions: []version{{Index: versionOf(plan.Index{}), Displaced: make(manifest)}},
 	}
 }
@@ -115,29 +114,6 @@ func (l *ledger) held(index plan.Hash) version {
 	return version{}
 }
 
-// displaced returns the host's entries that a switch to a version restores. The directory may never have held that
-// version, if sync has started later or an erasure has rewritten it. If it is older than one that the directory has held,
-// the version that the directory held last before that time stands in for it.
-func (l *ledger) displaced(index plan.Hash, firstMs int64) manifest {
-	if v := l.held(index); v.Displaced != nil || firstMs == 0 {
-		return v.Displaced
-	}
-	standIn, standInMs, isReturn := l.Versions[0], int64(0), false
-	for _, v := range l.Versions[1:] {
-		heldMs := v.LastMs
-		if heldMs > firstMs {
-			heldMs, isReturn = v.FirstMs, true
-		}
-		if standInMs < heldMs && heldMs <= firstMs {
-			standIn, standInMs = v, heldMs
-		}
-	}
-	if !isReturn {
-		return nil
-	}
-	return standIn.Displaced
-}
-
 // displace records an entry of the host that a switch is about to replace.
 func (l *ledger) displace(name string, e entry) {
 	for _, v := range l.Versions {
@@ -161,7 +137,7 @@ func (l *ledger) displaceLeftover(name string, e entry) {
 }
 
 // settle records the end of a switch. The entries that it has restored belong to the host again.
-func (l *ledger) settle(id string, index plan.Hash, timeMs int64, pushed manifest) {
+func (l *ledger) settle(id string, index plan.Hash, pushed manifest) {
 	if id != l.Current {
 		l.Previous, l.PreviousDisplaced = l.Current, maps.Clone(l.Versions[len(l.Versions)-1].Displaced)
 	}
@@ -178,9 +154,8 @@ func (l *ledger) settle(id string, index plan.Hash, timeMs int64, pushed manifes
 		clear(l.Versions[0].Displaced)
 		return
 	}
-	before := l.held(index)
 	l.Versions = slices.DeleteFunc(l.Versions, func(v version) bool { return v.Index == index })
-	l.Versions = append(l.Versions, version{index, cmp.Or(before.FirstMs, timeMs), cmp.Or(timeMs, before.LastMs), make(manifest)})
+	l.Versions = append(l.Versions, version{index, make(manifest)})
 	if len(l.Versions) > maxVersions {
 		l.Versions = slices.Delete(l.Versions, 1, 2)
 	}

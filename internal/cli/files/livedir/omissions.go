@@ -9,28 +9,17 @@ import (
 
 // Omissions are the paths that a push lacks, but that the layout of copies does not simply remove.
 type Omissions struct {
-	ID     string // of the push
-	TimeMs int64  // of the push
+	ID string // of the push
 	// Excluded paths stay as they are, and belong to the host from then on.
 	Excluded plan.Excludes
 	// Kept has the files of earlier exclusions, which the host may have missed.
 	Kept []string
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
-	// FirstMs is when the same files were first pushed. The switch restores the host's files that
-	// were adopted after that, even if the directory has never held these files.
-	FirstMs int64
-	// Missed has the pushes between the live one and this one, oldest first. It starts with a rollback.
-	Missed []MissedPush
+	// Restored paths get the host's originals back, even if they are excluded.
+	Restored []string
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
 	OnRemove func(name, savedAs string)
-}
-
-// A MissedPush is a complete push that the directory has skipped.
-type MissedPush struct {
-	Push    plan.Push
-	Index   plan.Index
-	FirstMs int64 // see Omissions.FirstMs
 }
 
 // SetOmissions applies o to the candidates, switches and repairs of the tree o.ID, until the next call.
@@ -63,20 +52,30 @@ func (t *transition) mayExclude(name string) bool {
 	return t.ownOmissions().OnRemove != nil && t.pushed[name].Kind == absent && !t.erases(name)
 }
 
-// overdueOriginals returns the host's files that a missed rollback would have restored, and whose paths still have pushed files.
-func (t *transition) overdueOriginals() manifest {
-	originals := make(manifest)
-	for _, r := range t.ownOmissions().Missed {
-		for name, e := range t.ledger.displaced(versionOf(r.Index), r.FirstMs) {
-			if e.isLeaf() && t.ledger.owns(name) && !r.Push.Leaves(name) && !t.erases(name) {
-				originals[name] = e
-			}
-		}
-		for _, f := range r.Index.Files {
-			delete(originals, f.Path)
+// restoredOriginals returns the host's files at the paths of Omissions.Restored.
+func (t *transition) restoredOriginals() manifest {
+	saved, restored := t.ledger.held(t.version).Displaced, make(manifest)
+	if saved == nil { // the directory has never held these files
+		saved = t.ledger.Originals
+	}
+	for _, name := range t.ownOmissions().Restored {
+		if saved[name].isLeaf() && !t.erases(name) {
+			restored[name] = saved[name]
 		}
 	}
-	return originals
+	return restored
+}
+
+// forgetRestored keeps a later push from restoring a file again, after the host has deleted it.
+func (t *transition) forgetRestored() {
+	for _, name := range t.ownOmissions().Restored {
+		if t.pushed[name].Kind == absent {
+			delete(t.ledger.Originals, name)
+		}
+	}
+	maps.DeleteFunc(t.ledger.Originals, func(name string, _ entry) bool {
+		return t.pushed[name].Kind == absent && (t.want[name].isLeaf() || t.erases(name))
+	})
 }
 
 // handsBack reports whether a push has taken an excluded file from the host, so that a rollback

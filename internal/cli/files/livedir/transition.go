@@ -57,11 +57,11 @@ func (t *transition) returning() manifest {
 	if t.id == t.ledger.Previous && t.id != "" {
 		maps.Copy(entries, t.ledger.PreviousDisplaced)
 	}
-	maps.Copy(entries, t.ledger.displaced(t.version, t.ownOmissions().FirstMs))
+	maps.Copy(entries, t.ledger.held(t.version).Displaced)
 	maps.DeleteFunc(entries, func(name string, e entry) bool {
 		return t.erases(name) || t.excludes(name) && !(e.isLeaf() && t.handsBack(name))
 	})
-	maps.Copy(entries, t.overdueOriginals())
+	maps.Copy(entries, t.restoredOriginals())
 	for name, e := range t.ledger.Versions[0].Displaced {
 		if t.erases(name) && e.Kind != absent {
 			entries[name] = e
@@ -200,7 +200,8 @@ func (t *transition) run() error {
 		return err
 	}
 	t.recordLeftovers()
-	t.ledger.settle(t.id, t.version, t.ownOmissions().TimeMs, t.pushed)
+	t.ledger.settle(t.id, t.version, t.pushed)
+	t.forgetRestored()
 	t.forgetErased()
 	return t.saveLedger()
 }
@@ -230,13 +231,14 @@ func (t *transition) claim(name string) error {
 		if err := t.save(t.dir, name, found, found.Source); err != nil {
 			return err
 		}
+		t.ledger.Originals[name] = found
 		t.ledger.displaceLeftover(name, found)
 	case !owned && found.isLeaf():
 		found.Source = path.Join(originalsPath, cmp.Or(t.id, "none"), name)
 		if err := t.save(t.dir, name, found, found.Source); err != nil {
 			return err
 		}
-		t.ledger.Adopted = true
+		t.ledger.Adopted, t.ledger.Originals[name] = true, found
 		t.ledger.displace(name, found)
 	case !owned && (found.Kind == directory || t.pushed[name].Kind == absent):
 		t.ledger.displace(name, found)

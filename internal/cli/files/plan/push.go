@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Format is the number of the stored format. It covers [Push], [Index], [Report] and the
-// layout of the keys.
+// Format is the number of the stored format. It covers [Push], [Index], [Report], [Erasure] and
+// the layout of the keys.
 const Format = 1
 
 // LinkFormat replaces Format in a push that has a File with LinkOnly, which version 0.5 would write as an empty file.
@@ -55,8 +55,9 @@ type Push struct {
 	Excludes Excludes `json:"excludes,omitempty"`
 	// Kept lists the files that this or an earlier exclusion has handed over to the hosts, newest first.
 	Kept []string `json:"kept,omitempty"`
-	// RestoresMs is set in a rollback, to when its files were first pushed.
-	RestoresMs int64 `json:"restores_ms,omitempty"`
+	// Restored lists the paths at which a rollback has given the hosts their own files back, newest first.
+	// It is nil only in a push of version 0.5.
+	Restored []string `json:"restored,omitzero"`
 	// ExtendsWait means that the pusher honors Report.ExtraWaitMs, which version 0.5 does not.
 	ExtendsWait bool `json:"extends_wait,omitempty"`
 }
@@ -165,17 +166,6 @@ func (h History) Restores(p, live Push) bool {
 	return p.Contents() != live.Contents() && slices.ContainsFunc(h.Ran(nil), func(q Push) bool {
 		return q.Compare(live) < 0 && q.Contents() == p.Contents()
 	})
-}
-
-// FirstMs returns when the files of p were first pushed.
-func (h History) FirstMs(p Push) int64 {
-	first, contents := cmp.Or(p.RestoresMs, p.TimeMs), p.Contents()
-	for _, q := range h {
-		if q.State == Complete && q.Contents() == contents {
-			first = min(first, cmp.Or(q.RestoresMs, q.TimeMs))
-		}
-	}
-	return first
 }
 
 // Substitute returns the push for a host without files on which Current has failed: the one that the

@@ -18,9 +18,6 @@ type Retention struct {
 // DefaultRetention is the retention of the meshkv command.
 var DefaultRetention = Retention{Pushes: 10, Repeats: 200, Grace: 10 * time.Minute}
 
-// ErasureLife is how long a push with Erased stays, for the hosts that are away.
-const ErasureLife = 30 * 24 * time.Hour
-
 // Split divides the history into the pushes that stay, and those to delete.
 //
 // A push stays while any host reports it as live. The report of a host behind a partition
@@ -31,8 +28,7 @@ func (r Retention) Split(h History, hosts []Host, now time.Time) (keep, drop His
 	for _, p := range h {
 		justDisplaced := r.Protects(time.UnixMilli(max(p.TimeMs, successorMs)), now)
 		inUse := p.StateAt(now) == Staged || isLive(p, hosts)
-		erasing := p.Erased != "" && now.Sub(time.UnixMilli(p.TimeMs)) < ErasureLife
-		if recent[p.ID] || erasing || justDisplaced || inUse {
+		if recent[p.ID] || justDisplaced || inUse {
 			keep = append(keep, p)
 		} else {
 			drop = append(drop, p)

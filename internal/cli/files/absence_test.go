@@ -1,0 +1,147 @@
+//go:build linux || darwin
+
+package files
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// runAbsence calls test with two hosts that use --copy, and have the file "main" of their own.
+func runAbsence(t *testing.T, test func(f *fleet, m *nodetest.Machine, absent *host)) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		f := &fleet{t: t, Cluster: c, agents: c.Form(nodetest.Shape{Agents: 2}), copies: true}
+		f.addHosts(f.agents...)
+		defer func() { f.hosts[0].kill(); f.hosts[1].kill() }()
+		f.writeOwn("main")
+		test(f, f.agents[0], f.hosts[1])
+	})
+}
+
+func (h *host) goAway() {
+	h.kill()
+	nodetest.Settle(time.Minute)
+}
+
+// prune deletes all pushes but the current one, and those that a host runs.
+func (f *fleet) prune(m *nodetest.Machine) {
+	f.t.Helper()
+	_, err := f.store(m).Prune(f.t.Context(), 1)
+	must(f.t, err)
+	nodetest.Settle(time.Second)
+}
+
+// In the model, a push changes only its own paths and those of the push before it, and a rollback brings back a whole
+// directory. A host must follow that, whichever pushes it has missed, and even if they are pruned.
+func TestDirectoryDoesNotDependOnMissedPushes(t *testing.T) {
+	const steps = 7
+	names := []string{"main", "extra"}
+	for seed := range uint64(16) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+				f.writeOwn("extra")
+				random := rand.New(rand.NewPCG(seed, 0))
+				leavesAt := random.IntN(steps - 2)
+				want := tree{"main": "own", "extra": "own"}
+				var ids []string
+				var directories []tree
+				for step := range steps {
+					if step == leavesAt {
+						absent.goAway()
+					}
+					if step > 1 && random.IntN(2) == 0 {
+						back := random.IntN(len(ids))
+						f.rollBack(m, ids[back])
+						want = maps.Clone(directories[back])
+					} else {
+						files := tree{"version": fmt.Sprint("pushed ", step)}
+						if name := names[random.IntN(len(names))]; step > 0 {
+							files[name] = "pushed"
+						}
+						maps.DeleteFunc(want, func(_, contents string) bool { return contents != "own" })
+						maps.Copy(want, files)
+						ids, directories = append(ids, f.push(m, files).Push.ID), append(directories, maps.Clone(want))
+					}
+					f.await(want, f.hosts[0])
+				}
+				f.prune(m)
+				absent.start()
+				nodetest.Settle(time.Minute)
+				got := readTree(absent.dir)
+				for name, contents := range got {
+					if _, wanted := want[name]; !wanted && contents == "own" { // it may have missed the adoption too
+						delete(got, name)
+					}
+				}
+				if !maps.Equal(got, want) {
+					f.t.Errorf("the host that was away from step %d has %q, want %q", leavesAt, got, want)
+				}
+			})
+		})
+	}
+}
+
+func TestPrunedRollbackRestoresOriginalOnce(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+		f.push(m, tree{"a": "1"})
+		f.push(m, tree{"a": "2", "main": "pushed"})
+		absent.goAway()
+		f.rollBack(m, "")
+		f.push(m, tree{"a": "3"})
+		f.prune(m)
+		absent.start()
+		f.await(tree{"a": "3", "main": "own"}, f.hosts...)
+
+		for _, h := range f.hosts {
+			must(f.t, os.Remove(filepath.Join(h.dir, "main")))
+		}
+		f.push(m, tree{"a": "4"})
+		f.await(tree{"a": "4"}, f.hosts...)
+	})
+}
+
+func TestPushOfLastReleaseInheritsRestoredPaths(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+		f.push(m, tree{"a": "1"})
+		f.push(m, tree{"a": "2", "main": "pushed"})
+		absent.goAway()
+		f.rollBack(m, "")
+		old := f.push(m, tree{"a": "3"}).Push
+		old.Restored, old.Revision = nil, old.Revision+1
+		must(f.t, f.store(m).putPush(f.t.Context(), old))
+		nodetest.Settle(time.Second)
+		absent.start()
+		f.await(tree{"a": "3", "main": "own"}, f.hosts...)
+	})
+}
+
+func TestErasureOutlastsItsPush(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+		f.push(m, tree{"a": "1", ".env": "secret", "main": "secret"})
+		must(f.t, os.WriteFile(filepath.Join(absent.dir, ".env"), []byte("secret, edited"), 0o644))
+		absent.goAway()
+		f.erase(m, ".env")
+		f.erase(m, "main")
+		f.push(m, tree{"a": "2"})
+		f.push(m, tree{"a": "3"})
+		f.prune(m)
+		snap, err := f.store(m).Snapshot(f.t.Context())
+		if must(f.t, err); len(snap.Pushes) != 1 {
+			f.t.Fatalf("got the pushes %+v, want only the last", snap.Pushes)
+		}
+		absent.start()
+		f.await(tree{"a": "3", "main": "own"}, f.hosts...)
+		nodetest.Settle(10 * time.Second)
+		if state := fmt.Sprint(readTree(absent.stateDir)); strings.Contains(state, "secret") {
+			f.t.Errorf("the host still has the secret: %s", state)
+		}
+	})
+}
