@@ -49,15 +49,18 @@ type Config struct {
 
 // A Store implements store.Store. Safe for concurrent use.
 type Store struct {
-	c      *client.Client
-	ks     client.Keyspace // for the calls on keys, which create a missing keyspace as an eventual one
-	strong client.Strong   // the same keyspace, for locks, sessions and transactions
-	end    context.CancelFunc
-	closed <-chan struct{}
+	c        *client.Client
+	ks       client.Keyspace // for the calls on keys, which create a missing keyspace as an eventual one
+	strong   client.Strong   // the same keyspace, for locks, sessions and transactions
+	end      context.CancelFunc
+	lifetime context.Context // done after Close
 
 	mu       sync.Mutex                       // protects sessions
 	sessions map[time.Duration]client.Session // sessions for keys written with KeepAlive, by TTL
-	wg       sync.WaitGroup                   // goroutines of watches and expiring locks
+	wg       sync.WaitGroup                   // goroutines of watches, keepers and expiring locks
+
+	keepersMu sync.Mutex         // protects keepers
+	keepers   map[string]*keeper // by key
 }
 
 var _ store.Store = (*Store)(nil)
@@ -85,13 +88,18 @@ func New(ctx context.Context, endpoints []string, config *Config) (*Store, error
 		return nil, err
 	}
 	lifetime, end := context.WithCancel(context.Background())
-	return &Store{c: c, ks: ks, strong: strong, end: end, closed: lifetime.Done(), sessions: make(map[time.Duration]client.Session)}, nil
+	return &Store{
+		c: c, ks: ks, strong: strong, end: end, lifetime: lifetime,
+		sessions: make(map[time.Duration]client.Session), keepers: make(map[string]*keeper),
+	}, nil
 }
 
 // Close closes the connection and all watches, and releases all locks and the keys
 // bound to them.
 func (s *Store) Close() error {
+	s.keepersMu.Lock() // no keeper may start during the wait below
 	s.end()
+	s.keepersMu.Unlock()
 	err := s.c.Close()
 	s.wg.Wait()
 	return err
@@ -174,50 +182,56 @@ func (s *Store) List(ctx context.Context, directory string, o *store.ReadOptions
 }
 
 // Put implements store.Store. A key written with KeepAlive exists while the store is
-// open, and for at most its TTL afterwards. As with an etcd lease, it also expires if the store
-// cannot reach a quorum for its TTL. Watch such a key, and write it again if it is deleted.
+// open, and for at most its TTL afterwards. It also expires if the store cannot reach a
+// quorum for its TTL. The store then writes it again as soon as it can, unless the key has
+// been replaced, or was deleted before the outage. AtomicPut does not do that.
 func (s *Store) Put(ctx context.Context, key string, value []byte, o *store.WriteOptions) error {
-	_, err := s.put(ctx, key, value, o, client.PutOptions{})
+	version, session, err := s.put(ctx, key, value, o, client.PutOptions{})
+	if err == nil && session != nil {
+		s.keep(key, value, o.TTL, session, version)
+	}
 	return storeError(err)
 }
 
-func (s *Store) put(ctx context.Context, key string, value []byte, o *store.WriteOptions, opts client.PutOptions) (client.Version, error) {
+// put also returns the session of a key that is written with KeepAlive.
+func (s *Store) put(ctx context.Context, key string, value []byte, o *store.WriteOptions, opts client.PutOptions) (version client.Version, session client.Session, err error) {
 	switch {
 	case o == nil:
 	case o.KeepAlive && o.TTL > 0:
-		id, err := s.session(ctx, o.TTL)
-		if err != nil {
-			return client.Version{}, err
+		if session, err = s.session(ctx, o.TTL); err != nil {
+			return version, nil, err
 		}
-		opts.Session = id
+		opts.Session = session.ID()
 	default:
 		opts.TTL = o.TTL
 	}
-	return s.ks.Put(ctx, key, value, &opts)
+	version, err = s.ks.Put(ctx, key, value, &opts)
+	return version, session, err
 }
 
 // session returns a session with the given TTL that is kept alive until the store is
 // closed.
-func (s *Store) session(ctx context.Context, ttl time.Duration) (client.SessionID, error) {
+func (s *Store) session(ctx context.Context, ttl time.Duration) (client.Session, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if x := s.sessions[ttl]; x != nil {
 		select {
 		case <-x.Lost():
 		default:
-			return x.ID(), nil
+			return x, nil
 		}
 	}
 	x, err := s.strong.NewSession(ctx, &client.SessionOptions{TTL: ttl})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	s.sessions[ttl] = x
-	return x.ID(), nil
+	return x, nil
 }
 
 // Delete implements store.Store.
 func (s *Store) Delete(ctx context.Context, key string) error {
+	s.stopKeepers(func(kept string) bool { return kept == key })
 	d, err := s.ks.Delete(ctx, key, nil)
 	if err == nil && !d.Deleted {
 		return store.ErrKeyNotFound
@@ -227,6 +241,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 
 // DeleteTree implements store.Store. It does not delete the directory's own key.
 func (s *Store) DeleteTree(ctx context.Context, directory string) error {
+	s.stopKeepers(func(key string) bool { return strings.HasPrefix(key, prefixOf(directory)) })
 	_, err := client.DeletePrefix(ctx, s.strong, prefixOf(directory))
 	return storeError(err)
 }
@@ -240,7 +255,7 @@ func (s *Store) AtomicPut(ctx context.Context, key string, value []byte, previou
 		}
 		opts, changed = client.PutOptions{IfVersion: client.Version{Seq: previous.LastIndex}}, store.ErrKeyModified
 	}
-	version, err := s.put(ctx, key, value, o, opts)
+	version, _, err := s.put(ctx, key, value, o, opts)
 	switch {
 	case errors.Is(err, client.ErrConflict):
 		return false, nil, changed

@@ -33,7 +33,7 @@ func (s *Store) Watch(ctx context.Context, key string, _ *store.ReadOptions) (<-
 			case out <- pairOf(&ev.Entry):
 			case <-ctx.Done():
 				return
-			case <-s.closed:
+			case <-s.lifetime.Done():
 				return
 			}
 		}
@@ -76,7 +76,7 @@ func (s *Store) WatchTree(ctx context.Context, directory string, _ *store.ReadOp
 			case out <- pairs:
 			case <-ctx.Done():
 				return
-			case <-s.closed:
+			case <-s.lifetime.Done():
 				return
 			}
 			select {

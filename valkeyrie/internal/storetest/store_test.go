@@ -134,6 +134,61 @@ func TestKeepAlive(t *testing.T) {
 	})
 }
 
+func TestKeepAliveOutlastsOutage(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		ctx := t.Context()
+		machines := cluster.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		cluster.CreateStrong("strong", 1)
+		other, kv := open(t, machines[0], "strong"), open(t, machines[1], "strong")
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		expect := func(want string) {
+			t.Helper()
+			nodetest.Settle(2 * time.Minute)
+			pairs, err := other.List(ctx, "", nil)
+			must(err)
+			var got string
+			for _, p := range pairs {
+				got += p.Key + "=" + string(p.Value) + " "
+			}
+			if got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+		for _, value := range []string{"old", "new"} {
+			for _, key := range []string{"deleted", "kept", "taken", "withdrawn"} {
+				must(kv.Put(ctx, key, []byte(value), &store.WriteOptions{TTL: 10 * time.Second, KeepAlive: true}))
+			}
+		}
+		nodetest.Settle(time.Second)
+		must(other.Delete(ctx, "deleted"))
+		expect("kept=new taken=new withdrawn=new ")
+
+		cluster.Net.Isolate(machines[1].Name())
+		expect("")
+		must(other.Put(ctx, "taken", []byte("other"), nil))
+		brief, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		if err := kv.Delete(brief, "withdrawn"); err == nil {
+			t.Error("a delete has succeeded in the partition")
+		}
+		cluster.Net.Heal()
+		expect("kept=new taken=other ")
+
+		cluster.Net.Isolate(machines[1].Name())
+		expect("taken=other ")
+		cluster.Net.Heal()
+		expect("kept=new taken=other ")
+		kv.Close()
+		expect("taken=other ")
+	})
+}
+
 // A store can be created before its node is up, and reports that the node is
 // unreachable.
 func TestWithoutNode(t *testing.T) {
