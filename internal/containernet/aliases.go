@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -13,13 +12,6 @@ import (
 // probeName is a name that every resolver answers with its host's gateway, even without
 // an agent. It shows whether a container's queries reach the resolver.
 const probeName = "meshkv-net-probe"
-
-const (
-	// reservationTime is how long a name stays reserved for a project that no longer has such a container.
-	reservationTime = 24 * time.Hour
-	// maxReservations bounds the reservations. The oldest are dropped first.
-	maxReservations = 4096
-)
 
 // An aliasIndex finds containers by the names that the service catalog does not index.
 // All its names are in lower case.
@@ -29,16 +21,8 @@ type aliasIndex struct {
 	services map[string]bool      // names of services, including the containers of the shared network
 	askers   map[netip.Addr]asker // by the address of a container
 
-	reservations []reservation // oldest first
-	own          ownNames
-}
-
-// A reservation keeps a name on a named network from leading to another project while its own
-// container is stopped.
-type reservation struct {
-	name string
-	scope
-	expires time.Time
+	claims claims
+	own    ownNames
 }
 
 // A scopedName is ALIAS, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
@@ -117,33 +101,6 @@ func (x aliasIndex) scopesOf(name string) []scope {
 	return scopes
 }
 
-// reserve takes over the reservations of the previous index, and adds those for the names that
-// projects have lost since. It skips the names that had a single meaning, such as the random host
-// names of short jobs, which would displace the others.
-func (x *aliasIndex) reserve(previous *aliasIndex, now time.Time) {
-	candidates, known := slices.Clone(previous.reservations), map[reservation]bool{}
-	for _, r := range candidates {
-		known[reservation{name: r.name, scope: r.scope}] = true
-	}
-	for name, scopes := range previous.scopes {
-		if len(scopes) == 1 && (!previous.services[name] || strings.Contains(name, ".")) {
-			continue
-		}
-		for _, s := range scopes {
-			if s.network != "" && s.project != "" && !known[reservation{name: name, scope: s}] {
-				candidates = append(candidates, reservation{name, s, now.Add(reservationTime)})
-			}
-		}
-	}
-	candidates = slices.DeleteFunc(candidates, func(r reservation) bool {
-		return !now.Before(r.expires) || slices.Contains(x.scopes[r.name], r.scope)
-	})
-	x.reservations = candidates[max(0, len(candidates)-maxReservations):]
-	for _, r := range x.reservations {
-		x.scopes[r.name] = append(x.scopes[r.name], r.scope)
-	}
-}
-
 // qualifierOf returns the project or network in a name under .meshkv, and otherwise "".
 func qualifierOf(name string) string {
 	if scoped, ok := strings.CutSuffix(name, "."+NetworkName); ok {
@@ -159,14 +116,6 @@ func (a asker) preferredProject(name string) string { return cmp.Or(qualifierOf(
 func (x aliasIndex) ofProject(name string, s scope) []client.ServiceInstance {
 	return slices.DeleteFunc(slices.Clone(x.named[scopedName{s.network, name}]), func(i client.ServiceInstance) bool {
 		return s.project == "" || strings.ToLower(i.Service.Meta[projectKey]) != s.project
-	})
-}
-
-// reserved reports whether the project that a prefers has a reservation for the name, on one of a's networks.
-func (x aliasIndex) reserved(name string, a asker) bool {
-	project := a.preferredProject(name)
-	return slices.ContainsFunc(x.reservations, func(r reservation) bool {
-		return r.name == name && r.project == project && slices.Contains(a.networks, r.network)
 	})
 }
 

@@ -3,6 +3,7 @@ package containernet
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -160,6 +161,44 @@ func TestNamesStayWithTheirProject(t *testing.T) {
 		time.Sleep(time.Second)
 		expect("after the reservation has expired", "[blog-db blog-db copy-db copy-db]", others...)
 	})
+}
+
+func TestReservations(t *testing.T) {
+	_, _, shop, _ := testResolver()
+	db := []string{"db"}
+	own := Container{Name: "own", Project: "shop", Network: "shop", Addr: shop(2), Aliases: db}
+	rival := Container{Name: "rival", Project: "wiki", Network: "shop", Addr: shop(3), Aliases: db}
+	plain := Container{Name: "plain", Network: "shop", Addr: shop(5), Aliases: db}
+	for name, test := range map[string]struct {
+		catalogs [][]Container
+		want     string
+	}{
+		"another project":            {[][]Container{{own, rival}, {rival}, {rival}}, "NXDOMAIN"},
+		"a known container":          {[][]Container{{own, plain}, {}, {plain}}, "NXDOMAIN"},
+		"a successor":                {[][]Container{{own, rival}, {}, {plain}}, "plain"},
+		"an immediate successor":     {[][]Container{{own, rival}, {plain}}, "plain"},
+		"a name with one meaning":    {[][]Container{{own}, {}, {rival}}, "rival"},
+		"the container has returned": {[][]Container{{own, rival}, {rival}, {own, rival}}, "own"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := Resolver{Dir: t.TempDir(), CacheDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
+			stopped, stop := context.WithCancel(t.Context())
+			stop()
+			var c *catalogCopy
+			for _, running := range test.catalogs { // the host reboots before each change
+				c, _, _, _ = testResolver()
+				r.restoreNames(c)
+				c.register(running...)
+				r.save(stopped, c.askers.self(), c)
+			}
+			c.askers.update(c.askers.generation(), []Container{{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)}}, true)
+			for _, name := range []string{"db", "db.shop.meshkv"} {
+				if got := c.resolve(t.Context(), name, shop(4)); got != test.want {
+					t.Errorf("%s: got %q, want %q", name, got, test.want)
+				}
+			}
+		})
+	}
 }
 
 func TestStartingReplicas(t *testing.T) {

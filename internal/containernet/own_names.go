@@ -26,8 +26,9 @@ const (
 type ownNames map[string]int64
 
 type storedOwnNames struct {
-	Format int      `json:"format"`
-	Names  ownNames `json:"names"`
+	Format int           `json:"format"`
+	Names  ownNames      `json:"names"`
+	Claims []storedClaim `json:"claims"`
 }
 
 // generatedName matches the ID that an engine gives each container as its host name.

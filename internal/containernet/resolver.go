@@ -159,7 +159,7 @@ func (c *catalogCopy) replace(all client.ServiceResult) {
 // reindex replaces the alias index. It must not be called concurrently.
 func (c *catalogCopy) reindex(instances []client.ServiceInstance) {
 	x := newAliasIndex(instances)
-	x.reserve(c.aliases.Load(), time.Now())
+	x.reserve(c.aliases.Load().claims, time.Now())
 	x.own = c.aliases.Load().own.update(&x, time.Now())
 	c.aliases.Store(&x)
 }

@@ -32,13 +32,18 @@ func CatalogCachePath(dir string, h Host) string {
 	return filepath.Join(dir, fmt.Sprintf("catalog.%v.json", h.TunnelAddr()))
 }
 
-// restore fills c from the agent, or else from the files of the previous run.
-func (r Resolver) restore(ctx context.Context, h Host, c *catalogCopy) {
+// restoreNames reads the names that the previous run has saved.
+func (r Resolver) restoreNames(c *catalogCopy) {
 	var own storedOwnNames
 	if err := readJSON(filepath.Join(r.Dir, ownNamesFile), ownNamesFormat, &own); err != nil {
 		r.Logger.Warn("cannot read the names of the networks", "err", err)
 	}
-	c.aliases.Store(&aliasIndex{own: own.Names})
+	c.aliases.Store(&aliasIndex{own: own.Names, claims: claimsOf(own.Claims)})
+}
+
+// restore fills c from the agent, or else from the files of the previous run.
+func (r Resolver) restore(ctx context.Context, h Host, c *catalogCopy) {
+	r.restoreNames(c)
 	ctx, cancel := context.WithTimeout(ctx, firstCopyTimeout)
 	defer cancel()
 	if result, err := r.Catalog.Instances(ctx, nil); err == nil {
@@ -56,7 +61,7 @@ func (r Resolver) restore(ctx context.Context, h Host, c *catalogCopy) {
 
 // save updates the files when c changes, and once more when ctx is done.
 func (r Resolver) save(ctx context.Context, h Host, c *catalogCopy) {
-	var saved ownNames
+	saved := new(aliasIndex)
 	for done, failing := false, false; !done; {
 		select {
 		case <-c.replaced:
@@ -68,9 +73,9 @@ func (r Resolver) save(ctx context.Context, h Host, c *catalogCopy) {
 			continue
 		}
 		err := writeJSON(CatalogCachePath(r.CacheDir, h), cache)
-		if own := c.aliases.Load().own; failing || !maps.Equal(own, saved) {
-			saved = own
-			err = errors.Join(err, writeJSON(filepath.Join(r.Dir, ownNamesFile), storedOwnNames{ownNamesFormat, own}))
+		if x := c.aliases.Load(); failing || !maps.Equal(x.own, saved.own) || !maps.Equal(x.claims, saved.claims) {
+			saved = x
+			err = errors.Join(err, writeJSON(filepath.Join(r.Dir, ownNamesFile), storedOwnNames{ownNamesFormat, x.own, x.claims.stored()}))
 		}
 		if err != nil && !failing {
 			r.Logger.Warn("cannot save the names for the next start", "err", err)
