@@ -40,7 +40,8 @@ func (f *fleet) prune(m *nodetest.Machine) {
 }
 
 // In the model, a push changes only its own paths and those of the push before it, and a rollback brings back a whole
-// directory. A host must follow that, whichever pushes it has missed, and even if they are pruned.
+// directory. A host must follow that, whichever pushes it has missed, and even if they are pruned. It
+// only keeps a file of its own if it has missed both the adoption and the removal.
 func TestDirectoryDoesNotDependOnMissedPushes(t *testing.T) {
 	const steps = 7
 	names := []string{"main", "extra"}
@@ -53,17 +54,21 @@ func TestDirectoryDoesNotDependOnMissedPushes(t *testing.T) {
 				want := tree{"main": "own", "extra": "own"}
 				var ids []string
 				var directories []tree
+				var left tree     // the directory of the host that is away
+				var rollbacks int // since it has left
 				for step := range steps {
 					if step == leavesAt {
 						absent.goAway()
+						left, rollbacks = maps.Clone(want), 0
 					}
 					if step > 1 && random.IntN(2) == 0 {
 						back := random.IntN(len(ids))
 						f.rollBack(m, ids[back])
-						want = maps.Clone(directories[back])
+						want, rollbacks = maps.Clone(directories[back]), rollbacks+1
 					} else {
 						files := tree{"version": fmt.Sprint("pushed ", step)}
-						if name := names[random.IntN(len(names))]; step > 0 {
+						name := names[random.IntN(len(names))]
+						if step > 0 {
 							files[name] = "pushed"
 						}
 						maps.DeleteFunc(want, func(_, contents string) bool { return contents != "own" })
@@ -72,12 +77,16 @@ func TestDirectoryDoesNotDependOnMissedPushes(t *testing.T) {
 					}
 					f.await(want, f.hosts[0])
 				}
-				f.prune(m)
+				pruned := seed%4 != 0
+				if pruned {
+					f.prune(m)
+				}
 				absent.start()
 				nodetest.Settle(time.Minute)
 				got := readTree(absent.dir)
 				for name, contents := range got {
-					if _, wanted := want[name]; !wanted && contents == "own" { // it may have missed the adoption too
+					missedAdoption := left[name] == "own" || pruned && rollbacks > 0
+					if _, wanted := want[name]; !wanted && contents == "own" && missedAdoption {
 						delete(got, name)
 					}
 				}
@@ -108,18 +117,112 @@ func TestPrunedRollbackRestoresOriginalOnce(t *testing.T) {
 	})
 }
 
-func TestPushOfLastReleaseInheritsRestoredPaths(t *testing.T) {
+func TestRollbackOutlastsPushOfLastRelease(t *testing.T) {
 	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
 		f.push(m, tree{"a": "1"})
 		f.push(m, tree{"a": "2", "main": "pushed"})
 		absent.goAway()
 		f.rollBack(m, "")
 		old := f.push(m, tree{"a": "3"}).Push
-		old.Restored, old.Revision = nil, old.Revision+1
+		old.Undone, old.Revision = nil, old.Revision+1
 		must(f.t, f.store(m).putPush(f.t.Context(), old))
 		nodetest.Settle(time.Second)
 		absent.start()
 		f.await(tree{"a": "3", "main": "own"}, f.hosts...)
+	})
+}
+
+// Each case ends with a rollback that one host misses.
+func TestMissedRollbacks(t *testing.T) {
+	for name, test := range map[string]struct {
+		before func(f *fleet, m *nodetest.Machine) (target Result)
+		want   tree
+	}{
+		"the host has recreated a removed file": {func(f *fleet, m *nodetest.Machine) Result {
+			f.push(m, tree{"a": "1", "x": "pushed"})
+			target := f.push(m, tree{"a": "2"})
+			f.writeOwn("x")
+			f.push(m, tree{"a": "3", "x": "pushed"})
+			return target
+		}, tree{"main": "own", "x": "own"}},
+		"the adoption of a removed file is pruned": {func(f *fleet, m *nodetest.Machine) Result {
+			f.push(m, tree{"a": "1", "main": "pushed"})
+			target := f.push(m, tree{"a": "2"})
+			f.push(m, tree{"a": "3", "main": "pushed"})
+			_, err := f.store(m).Prune(f.t.Context(), 2)
+			must(f.t, err)
+			return target
+		}, tree{}},
+		"an excluded file was pushed again": {func(f *fleet, m *nodetest.Machine) Result {
+			target := f.push(m, tree{"a": "1"})
+			f.push(m, tree{"a": "2", "main": "pushed"})
+			f.pushExcluding(m, tree{"a": "3"}, "main")
+			f.push(m, tree{"a": "4", "main": "again"})
+			return target
+		}, tree{"main": "own"}},
+		"the file is excluded": {func(f *fleet, m *nodetest.Machine) Result {
+			target := f.push(m, tree{"a": "1"})
+			f.push(m, tree{"a": "2", "main": "pushed"})
+			f.pushExcluding(m, tree{"a": "3"}, "main")
+			return target
+		}, tree{"main": "pushed"}},
+		"a directory has become a file": {func(f *fleet, m *nodetest.Machine) Result {
+			for _, h := range f.hosts {
+				must(f.t, os.Mkdir(filepath.Join(h.dir, "d"), 0o755))
+			}
+			f.writeOwn("d/x")
+			target := f.push(m, tree{"a": "1"})
+			f.push(m, tree{"a": "2", "d/x": "pushed"})
+			f.push(m, tree{"a": "3", "d": "pushed"})
+			return target
+		}, tree{"main": "own", "d/x": "own"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+				target := test.before(f, m)
+				absent.goAway()
+				f.rollBack(m, target.Push.ID)
+				f.push(m, tree{"a": "last"})
+				f.prune(m)
+				absent.start()
+				test.want["a"] = "last"
+				f.await(test.want, f.hosts...)
+			})
+		})
+	}
+}
+
+func TestRollbackOutlastsConcurrentPush(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+		f.push(m, tree{"a": "1"})
+		f.push(m, tree{"a": "2", "main": "pushed"})
+		absent.goAway()
+		content, err := ReadDir(writeTree(f.t, tree{"a": "3"}))
+		must(f.t, err)
+		draft, err := f.store(m).Prepare(f.t.Context(), content, DraftOptions{})
+		must(f.t, err)
+		f.rollBack(m, "")
+		nodetest.Settle(time.Second)
+		_, err = f.store(m).Publish(f.t.Context(), draft, PublishOptions{Wait: time.Minute, Progress: func(string) {}})
+		must(f.t, err)
+		absent.start()
+		f.await(tree{"a": "3", "main": "own"}, f.hosts...)
+	})
+}
+
+func TestPushOfInterruptedErasureIsNotPruned(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, _ *host) {
+		f.push(m, tree{"a": "1", ".env": "secret"})
+		f.erase(m, ".env")
+		must(f.t, f.store(m).delete(f.t.Context(), site.erasureKey(".env")))
+		f.push(m, tree{"a": "2"})
+		f.push(m, tree{"a": "3"})
+		f.prune(m)
+		snap, err := f.store(m).Snapshot(f.t.Context())
+		must(f.t, err)
+		if len(snap.Erasures) != 1 {
+			f.t.Errorf("got the erasures %v, want one", snap.Erasures)
+		}
 	})
 }
 
@@ -134,7 +237,8 @@ func TestErasureOutlastsItsPush(t *testing.T) {
 		f.push(m, tree{"a": "3"})
 		f.prune(m)
 		snap, err := f.store(m).Snapshot(f.t.Context())
-		if must(f.t, err); len(snap.Pushes) != 1 {
+		must(f.t, err)
+		if len(snap.Pushes) != 1 {
 			f.t.Fatalf("got the pushes %+v, want only the last", snap.Pushes)
 		}
 		absent.start()

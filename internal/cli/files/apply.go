@@ -68,10 +68,9 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
 		return incompleteError{err}
 	}
-	if omissions.Restored = p.Restored; p.Restored == nil {
-		if omissions.Restored, err = s.history.UpTo(p).Restored(s.conn.pathsOf(ctx)); err != nil {
-			return incompleteError{err}
-		}
+	omissions.Undone = s.history.Undone(p)
+	if omissions.Pushed, err = s.pushedMeanwhile(ctx, p, omissions.Undone); err != nil {
+		return incompleteError{err}
 	}
 	if s.missedPrunedPush(p) {
 		omissions.OnRemove = s.noteRemoval

@@ -46,6 +46,10 @@ func (s *Store) collect(ctx context.Context, snap Snapshot, r plan.Retention, sp
 	now := time.Now()
 	keep, drop := r.Split(snap.Pushes, snap.reports(), now)
 	for _, p := range drop {
+		if p.Erased != "" && !plan.Includes(snap.recorded, p.Erasure()) { // the erasure was interrupted
+			keep = append(keep, p)
+			continue
+		}
 		if err := s.delete(ctx, s.addr.pushKey(p.ID)); err != nil {
 			return freed, err
 		}

@@ -70,16 +70,10 @@ func (s *Store) Prepare(ctx context.Context, content *Content, o DraftOptions) (
 	if err := s.readBase(ctx, d); err != nil {
 		return nil, err
 	}
-	kept, err := keptBy(ctx, s, snap.Pushes)
-	if err != nil {
+	if err := s.carryExclusions(ctx, d); err != nil {
 		return nil, err
 	}
-	if err := s.carryExclusions(ctx, d, kept); err != nil {
-		return nil, err
-	}
-	if err := s.carryRestorations(ctx, d, kept); err != nil {
-		return nil, err
-	}
+	d.carryRollbacks()
 	d.Changes = plan.Changes(d.base, content.index)
 	d.noteExcluded()
 	d.noteReclaimed()
@@ -239,7 +233,7 @@ func (d *Draft) noteCopyEffects() {
 	}
 	if slices.ContainsFunc(d.Changes, func(c plan.Change) bool { return c.New == nil && !d.record.Leaves(c.Path) }) {
 		note := "a host that had a removed file before sync adopted it keeps the original in its state directory, under originals/"
-		if _, isRollback := d.origin(); isRollback {
+		if d.record.RestoresMs != 0 {
 			note = "these files were pushed before, so a host gets its own version of a removed file back if sync has adopted that since; to remove it too, delete it on the host"
 		}
 		d.Notes = append(d.Notes, note)

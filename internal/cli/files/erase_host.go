@@ -10,7 +10,7 @@ import (
 
 // omissions returns the exclusions of a push, and the unfinished erasures up to that push.
 func (s *syncer) omissions(p plan.Push) livedir.Omissions {
-	o := livedir.Omissions{ID: p.ID, Excluded: p.Excludes, Kept: p.Kept}
+	o := livedir.Omissions{ID: p.ID, TimeMs: p.TimeMs, Excluded: p.Excludes, Kept: p.Kept}
 	for _, e := range s.erasures {
 		if e.TimeMs <= p.TimeMs && !s.dir.HasErased(e.Name()) {
 			o.Erased = append(o.Erased, e.Path)

@@ -11,28 +11,35 @@ import (
 
 // carryExclusions lists in the record all files that were handed over to the hosts, so that a
 // host keeps them even if it has missed or rejected the push that excluded them.
-// earlier has the files of the earlier exclusions.
-func (s *Store) carryExclusions(ctx context.Context, d *Draft, earlier []string) error {
+func (s *Store) carryExclusions(ctx context.Context, d *Draft) error {
 	excluded, err := s.excludedFiles(ctx, d)
+	if err != nil {
+		return err
+	}
+	earlier, err := keptBy(ctx, s, d.snap.Pushes)
 	if err != nil {
 		return err
 	}
 	running, _ := d.snap.Pushes.Find(d.record.Replaces) // differs if no host has accepted the base
 	var dropped []string
-	d.record.Kept, dropped = plan.AbsentPaths(slices.Concat(excluded, d.content.origin.Kept, earlier, running.Kept), d.content.index)
+	d.record.Kept, dropped = plan.KeptPaths(slices.Concat(excluded, d.content.origin.Kept, earlier, running.Kept), d.content.index)
 	if len(dropped) > 0 {
 		d.Notes = append(d.Notes, "warning: later pushes cannot remember this many excluded files, so keep passing --exclude for these until every host is up to date: "+plan.ListNames(dropped))
 	}
 	return nil
 }
 
-// excludedFiles returns the files that the draft excludes from the current push, and from those that hosts still run.
+// excludedFiles returns the files that the draft excludes from the current push, and from those that hosts
+// still run. At the paths of an undone push, the hosts must get their own files back instead.
 func (s *Store) excludedFiles(ctx context.Context, d *Draft) (names []string, _ error) {
 	if len(d.content.excludes) == 0 {
 		return nil, nil
 	}
+	base, _ := d.snap.Pushes.Current()
+	undone := d.snap.Pushes.Undone(base)
 	for _, p := range d.snap.Pushes {
-		if p.ID != d.record.Base && !slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Live == p.ID }) {
+		live := slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Live == p.ID })
+		if p.ID != base.ID && (!live || undone.Cover(p.TimeMs)) {
 			continue
 		}
 		index, err := s.fetchIndex(ctx, make(plan.Chunks), p)
@@ -139,6 +146,6 @@ func keptBy(ctx context.Context, s *Store, pushes []plan.Push) (kept []string, _
 
 // notIn returns the distinct paths that index lacks.
 func notIn(paths []string, index plan.Index) []string {
-	fitting, rest := plan.AbsentPaths(paths, index)
+	fitting, rest := plan.KeptPaths(paths, index)
 	return append(fitting, rest...) // unlike a record, this list has no limit
 }

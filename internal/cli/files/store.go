@@ -104,6 +104,7 @@ type Snapshot struct {
 	// Departed has the hosts whose nodes have left the cluster. Hosts omits them.
 	Departed []plan.Host
 	Erasures []plan.Erasure
+	recorded []plan.Erasure // those with records of their own
 	// Unreadable describes a record that this version cannot decode, if there is one.
 	Unreadable error
 }
@@ -123,8 +124,8 @@ func (s *Store) Snapshot(ctx context.Context) (snap Snapshot, err error) {
 		return snap, err
 	}
 	snap.Pushes, snap.Unreadable = s.decodePushes(slices.Values(pushes))
-	stored, err := s.decodeErasures(slices.Values(erasures))
-	snap.Erasures, snap.Unreadable = snap.Pushes.Erasures(stored), cmp.Or(snap.Unreadable, err)
+	snap.recorded, err = s.decodeErasures(slices.Values(erasures))
+	snap.Erasures, snap.Unreadable = snap.Pushes.Erasures(snap.recorded), cmp.Or(snap.Unreadable, err)
 	snap.Hosts, snap.Departed, err = s.splitDeparted(ctx, s.decodeHosts(slices.Values(hosts)))
 	return snap, err
 }

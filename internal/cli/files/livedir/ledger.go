@@ -35,8 +35,8 @@ type ledger struct {
 	// Versions lists what the directory has held: first no push, and then the most recent one last.
 	Versions []version `json:"versions"`
 	Adopted  bool      `json:"adopted,omitempty"` // a push has replaced a file of the host
-	// Originals has the file that the host had at a path when a push last took it over, until a switch restores it.
-	Originals manifest `json:"originals"`
+	// Takeovers has, oldest first, what the host had at a path whenever a push took it over, until a switch restores that.
+	Takeovers map[string][]takeover `json:"takeovers"`
 	// Limits has the most that a push may grant at each path that the host has made private.
 	Limits map[string]fs.FileMode `json:"limits"`
 	// Removed has the last attributes of the files and directories that a push has removed, in case they return.
@@ -62,7 +62,7 @@ func newLedger() ledger {
 	return ledger{
 		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
 		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Limits: make(map[string]fs.FileMode),
-		Originals: make(manifest), Removed: make(manifest), Left: make(map[string][]string),
+		Takeovers: make(map[string][]takeover), Removed: make(manifest), Left: make(map[string][]string),
 		Versions: []version{{Index: versionOf(plan.Index{}), Displaced: make(manifest)}},
 	}
 }

@@ -9,15 +9,18 @@ import (
 
 // Omissions are the paths that a push lacks, but that the layout of copies does not simply remove.
 type Omissions struct {
-	ID string // of the push
+	ID     string // of the push
+	TimeMs int64  // of the push
 	// Excluded paths stay as they are, and belong to the host from then on.
 	Excluded plan.Excludes
 	// Kept has the files of earlier exclusions, which the host may have missed.
 	Kept []string
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
-	// Restored paths get the host's originals back, even if they are excluded.
-	Restored []string
+	// Undone covers the pushes that rollbacks have undone. The host gets back what they have replaced.
+	Undone plan.Spans
+	// Pushed has the exceptions: the files of the missed pushes that are not undone, each with the time of the first.
+	Pushed map[string]int64
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
 	OnRemove func(name, savedAs string)
 }
@@ -50,32 +53,6 @@ func (t *transition) excludes(name string) bool {
 // mayExclude reports whether the switch removes a file that an unknown push may have handed over to the host.
 func (t *transition) mayExclude(name string) bool {
 	return t.ownOmissions().OnRemove != nil && t.pushed[name].Kind == absent && !t.erases(name)
-}
-
-// restoredOriginals returns the host's files at the paths of Omissions.Restored.
-func (t *transition) restoredOriginals() manifest {
-	saved, restored := t.ledger.held(t.version).Displaced, make(manifest)
-	if saved == nil { // the directory has never held these files
-		saved = t.ledger.Originals
-	}
-	for _, name := range t.ownOmissions().Restored {
-		if saved[name].isLeaf() && !t.erases(name) {
-			restored[name] = saved[name]
-		}
-	}
-	return restored
-}
-
-// forgetRestored keeps a later push from restoring a file again, after the host has deleted it.
-func (t *transition) forgetRestored() {
-	for _, name := range t.ownOmissions().Restored {
-		if t.pushed[name].Kind == absent {
-			delete(t.ledger.Originals, name)
-		}
-	}
-	maps.DeleteFunc(t.ledger.Originals, func(name string, _ entry) bool {
-		return t.pushed[name].Kind == absent && (t.want[name].isLeaf() || t.erases(name))
-	})
 }
 
 // handsBack reports whether a push has taken an excluded file from the host, so that a rollback

@@ -61,7 +61,7 @@ func (t *transition) returning() manifest {
 	maps.DeleteFunc(entries, func(name string, e entry) bool {
 		return t.erases(name) || t.excludes(name) && !(e.isLeaf() && t.handsBack(name))
 	})
-	maps.Copy(entries, t.restoredOriginals())
+	maps.Copy(entries, t.undoneTakeovers())
 	for name, e := range t.ledger.Versions[0].Displaced {
 		if t.erases(name) && e.Kind != absent {
 			entries[name] = e
@@ -201,7 +201,7 @@ func (t *transition) run() error {
 	}
 	t.recordLeftovers()
 	t.ledger.settle(t.id, t.version, t.pushed)
-	t.forgetRestored()
+	t.settleTakeovers()
 	t.forgetErased()
 	return t.saveLedger()
 }
@@ -231,16 +231,18 @@ func (t *transition) claim(name string) error {
 		if err := t.save(t.dir, name, found, found.Source); err != nil {
 			return err
 		}
-		t.ledger.Originals[name] = found
+		t.takeOver(name, found)
 		t.ledger.displaceLeftover(name, found)
 	case !owned && found.isLeaf():
 		found.Source = path.Join(originalsPath, cmp.Or(t.id, "none"), name)
 		if err := t.save(t.dir, name, found, found.Source); err != nil {
 			return err
 		}
-		t.ledger.Adopted, t.ledger.Originals[name] = true, found
+		t.ledger.Adopted = true
+		t.takeOver(name, found)
 		t.ledger.displace(name, found)
 	case !owned && (found.Kind == directory || t.pushed[name].Kind == absent):
+		t.takeOver(name, found)
 		t.ledger.displace(name, found)
 	case found.isLeaf() && !same && !slices.Contains(t.ledger.Owned[name], found.fingerprint()):
 		saved := path.Join(editedPath, cmp.Or(t.current(), "none"), name)

@@ -30,6 +30,11 @@ func (e Erasure) Name() string { return fmt.Sprintf("%d-%.12s", e.TimeMs, Sum([]
 // Erasure returns the erasure that p announces. Its Path is empty if there is none.
 func (p Push) Erasure() Erasure { return Erasure{Format: Format, Path: p.Erased, TimeMs: p.TimeMs} }
 
+// Includes reports whether one of the erasures is e, or a later one of the same path.
+func Includes(erasures []Erasure, e Erasure) bool {
+	return slices.ContainsFunc(erasures, func(other Erasure) bool { return other.Path == e.Path && other.TimeMs >= e.TimeMs })
+}
+
 // Erasures returns the stored erasures, and the others that the pushes announce.
 func (h History) Erasures(stored []Erasure) []Erasure {
 	all := slices.Clone(stored)

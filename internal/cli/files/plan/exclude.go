@@ -48,11 +48,11 @@ func (x Excludes) Outside(index Index) Excludes {
 	})
 }
 
-// maxListBytes limits Push.Kept and Push.Restored, so that the record fits in one value.
-const maxListBytes = 16 << 10
+// maxKeptBytes limits Push.Kept, so that the record fits in one value.
+const maxKeptBytes = 16 << 10
 
-// AbsentPaths returns the distinct paths that an index lacks, split into those that fit in a list of a Push and the rest.
-func AbsentPaths(paths []string, index Index) (fitting, dropped []string) {
+// KeptPaths returns the distinct paths that an index lacks, split into those that fit in Push.Kept and the rest.
+func KeptPaths(paths []string, index Index) (kept, dropped []string) {
 	seen, size := make(map[string]bool), 0
 	for _, dir := range index.Dirs() {
 		seen[dir] = true
@@ -62,11 +62,11 @@ func AbsentPaths(paths []string, index Index) (fitting, dropped []string) {
 			continue
 		}
 		seen[name] = true
-		if size += len(encode(name)) + 1; size <= maxListBytes {
-			fitting = append(fitting, name)
+		if size += len(encode(name)) + 1; size <= maxKeptBytes {
+			kept = append(kept, name)
 		} else {
 			dropped = append(dropped, name)
 		}
 	}
-	return fitting, dropped
+	return kept, dropped
 }

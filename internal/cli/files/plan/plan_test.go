@@ -23,7 +23,7 @@ func fields(v any) string {
 func TestFormatIsFrozen(t *testing.T) {
 	got := fmt.Sprintf("%d %d\n%s\n%s\n%s\n%s", LinkFormat, ChunkBytes, fields(Push{}), fields(Index{}), fields(File{}), fields(Report{}))
 	const want = `2 61440
-format:int id:string time_ms:int64 revision:int node:string base:string replaces:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string erased:string excludes:slice kept:slice restored,omitzero:slice extends_wait:bool
+format:int id:string time_ms:int64 revision:int node:string base:string replaces:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string erased:string excludes:slice kept:slice restores_ms:int64 undone:slice extends_wait:bool
 files:slice dir_modes:map
 path:string executable:bool chunks:slice mode:uint32 link:string link_only:bool
 format:int live:string verifying:bool skipped:string failed:bool reason:string warning:string node:string dir:string copy:bool once:bool modified:int unhealthy:string drained:bool expired:string extra_wait_ms:int64`
@@ -243,9 +243,9 @@ func TestSubstitute(t *testing.T) {
 	}
 }
 
-func TestAbsentPathsAreBounded(t *testing.T) {
-	long := strings.Repeat("x", maxListBytes)
-	kept, dropped := AbsentPaths([]string{"a", "dir", "dir/pushed", "a", long}, Index{Files: []File{{Path: "dir/pushed"}}})
+func TestKeptPathsAreBounded(t *testing.T) {
+	long := strings.Repeat("x", maxKeptBytes)
+	kept, dropped := KeptPaths([]string{"a", "dir", "dir/pushed", "a", long}, Index{Files: []File{{Path: "dir/pushed"}}})
 	if len(kept) != 1 || kept[0] != "a" || len(dropped) != 1 {
 		t.Errorf("kept %.20q, and dropped %.20q", kept, dropped)
 	}

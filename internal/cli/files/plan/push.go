@@ -55,9 +55,10 @@ type Push struct {
 	Excludes Excludes `json:"excludes,omitempty"`
 	// Kept lists the files that this or an earlier exclusion has handed over to the hosts, newest first.
 	Kept []string `json:"kept,omitempty"`
-	// Restored lists the paths at which a rollback has given the hosts their own files back, newest first.
-	// It is nil only in a push of version 0.5.
-	Restored []string `json:"restored,omitzero"`
+	// RestoresMs is set in a rollback, to the time of the push whose files it has.
+	RestoresMs int64 `json:"restores_ms,omitempty"`
+	// Undone has the spans of the earlier rollbacks that are still in effect; see [History.Undone].
+	Undone Spans `json:"undone,omitempty"`
 	// ExtendsWait means that the pusher honors Report.ExtraWaitMs, which version 0.5 does not.
 	ExtendsWait bool `json:"extends_wait,omitempty"`
 }
