@@ -210,6 +210,54 @@ func TestRollbackOutlastsConcurrentPush(t *testing.T) {
 	})
 }
 
+// The returning host undoes the edit at its start, before it learns of the exclusion.
+func TestEditSurvivesMissedExclusion(t *testing.T) {
+	for _, name := range []string{"excluded", "erased", "erased, and then another push"} {
+		t.Run(name, func(t *testing.T) {
+			runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+				f.push(m, tree{"a": "1", ".env": "secret", "main": "secret", "early": "pushed"})
+				f.writeOwn("early") // sync undoes this edit with good reason
+				nodetest.Settle(time.Minute)
+				absent.goAway()
+				f.pushExcluding(m, tree{"a": "1"}, ".env", "main", "early")
+				f.writeOwn(".env")
+				want := tree{"a": "1", ".env": "own", "main": "secret", "early": "pushed"}
+				if name != "excluded" {
+					f.erase(m, ".env")
+					f.erase(m, "main")
+					want["main"] = "own"
+				}
+				if name != "erased" {
+					f.push(m, tree{"a": "2"})
+					want["a"] = "2"
+				}
+				absent.start()
+				f.await(want, f.hosts...)
+				nodetest.Settle(2 * time.Minute)
+				f.await(want, f.hosts...)
+			})
+		})
+	}
+}
+
+func TestErasureNamesHostWhoseOriginalIsTheSecret(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, _ *host) {
+		must(f.t, os.WriteFile(filepath.Join(f.hosts[1].dir, "main"), []byte("secret"), 0o644))
+		f.push(m, tree{"a": "1", "main": "secret"})
+		var warnings []string
+		_, err := f.store(m).Erase(f.t.Context(), m.Node, "main", PublishOptions{Wait: time.Minute, Progress: func(line string) {
+			if strings.HasPrefix(line, "warning") {
+				warnings = append(warnings, line)
+			}
+		}})
+		must(f.t, err)
+		if len(warnings) != 1 || !strings.HasPrefix(warnings[0], "warning from a2: the host had the erased contents of main") {
+			f.t.Errorf("got the warnings %q, want one from a2", warnings)
+		}
+		f.await(tree{"a": "1", "main": "secret"}, f.hosts[1])
+	})
+}
+
 func TestPushOfInterruptedErasureIsNotPruned(t *testing.T) {
 	runAbsence(t, func(f *fleet, m *nodetest.Machine, _ *host) {
 		f.push(m, tree{"a": "1", ".env": "secret"})

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -64,26 +65,40 @@ func (s *syncer) prepare(ctx context.Context, p plan.Push) error {
 	if err := s.dir.Build(p.ID, index, previous.Chunks, previous); err != nil {
 		return err
 	}
-	omissions := s.omissions(p)
-	if omissions.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
+	omissions, err := s.omissionsOfSwitch(ctx, p, index)
+	if err != nil {
 		return incompleteError{err}
-	}
-	omissions.Undone = s.history.Undone(p)
-	if omissions.Pushed, err = s.pushedMeanwhile(ctx, p, omissions.Undone); err != nil {
-		return incompleteError{err}
-	}
-	if s.missedPrunedPush(p) {
-		omissions.OnRemove = s.noteRemoval
 	}
 	s.dir.SetOmissions(omissions)
 	return s.check(ctx, p)
 }
 
-// missed returns the pushes between the live one and p, newest first.
+// omissionsOfSwitch adds to the omissions of p those of the pushes that the host has missed. index is that of p.
+func (s *syncer) omissionsOfSwitch(ctx context.Context, p plan.Push, index plan.Index) (o livedir.Omissions, err error) {
+	o = s.omissions(p)
+	if o.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
+		return o, err
+	}
+	if len(o.Erased) > 0 {
+		if o.Released, err = s.releasedUpTo(ctx, p); err != nil {
+			return o, err
+		}
+	}
+	o.Undone, o.BehindMs = s.history.Undone(p), p.TimeMs
+	if missed := s.missed(p); s.missedPrunedPush(p) {
+		o.OnRemove, o.BehindMs = s.noteRemoval, s.dir.State().Live.TimeMs
+	} else if len(missed) > 0 {
+		o.BehindMs = missed[len(missed)-1].TimeMs
+	}
+	o.Pushed, err = s.pushedMeanwhile(ctx, p, o.Undone)
+	return o, err
+}
+
+// missed returns the pushes between the live one and p, newest first. An erasure may have given the live one another ID.
 func (s *syncer) missed(p plan.Push) plan.History {
 	live := s.dir.State().Live
 	return slices.DeleteFunc(slices.Clone(s.history), func(other plan.Push) bool {
-		return live.ID == "" || other.Compare(live) <= 0 || other.Compare(p) >= 0
+		return live.ID == "" || other.TimeMs <= live.TimeMs || other.Compare(p) >= 0
 	})
 }
 

@@ -308,10 +308,13 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	draft.Unchanged = e.isPublished(draft.snap)
 	result, err := e.Publish(ctx, draft, e.opts)
 	if errors.As(err, new(rejectedError)) && !draft.Unchanged {
-		err = fmt.Errorf("%w; if the hosts need the path, first push files that work without it", err)
+		err = fmt.Errorf("%w; first push files that work without the path", err)
 		rejected := result.Push
 		rejected.Erased, rejected.Revision = "", rejected.Revision+1 // or the hosts would erase the path with their next push
-		return errors.Join(err, e.putPush(ctx, rejected), e.pushAgain(ctx, current, rejected))
+		if undoErr := errors.Join(e.putPush(ctx, rejected), e.pushAgain(ctx, current, rejected)); undoErr != nil {
+			return fmt.Errorf("%w; pushing the former files again has failed too: %w", err, undoErr)
+		}
+		return err
 	}
 	e.Push = result.Push.ID
 	for _, h := range draft.snap.Hosts {
@@ -324,7 +327,21 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	if err != nil {
 		return err
 	}
-	return e.put(ctx, e.addr.erasureKey(e.path), result.Push.Erasure().Encode(), &client.PutOptions{Durable: true, HideSiblings: true})
+	if err := e.put(ctx, e.addr.erasureKey(e.path), result.Push.Erasure().Encode(), &client.PutOptions{Durable: true, HideSiblings: true}); err != nil {
+		return err
+	}
+	return e.printWarnings(ctx, result.Applied)
+}
+
+// printWarnings prints the warnings of some hosts, which may name a copy that the erasure must not delete.
+func (e *erasure) printWarnings(ctx context.Context, hosts []string) error {
+	snap, err := e.Snapshot(ctx)
+	for _, h := range snap.Hosts {
+		if h.Warning != "" && slices.Contains(hosts, h.Name) {
+			e.opts.Progress("warning from " + h.Name + ": " + h.Warning)
+		}
+	}
+	return err
 }
 
 // isPublished reports whether the newest push has already erased the path, and no host needs another attempt.
@@ -362,10 +379,10 @@ func (e *erasure) rewritePushes(ctx context.Context) error {
 		renamed[id] = newID()
 	}
 	for _, p := range snap.Pushes {
-		if renamed[p.ID] == "" && renamed[p.Replaces] == "" {
+		if renamed[p.ID] == "" && renamed[p.Replaces] == "" && renamed[p.Base] == "" {
 			continue
 		}
-		p.Replaces = cmp.Or(renamed[p.Replaces], p.Replaces)
+		p.Replaces, p.Base = cmp.Or(renamed[p.Replaces], p.Replaces), cmp.Or(renamed[p.Base], p.Base)
 		p.Revision++
 		if renamed[p.ID] == "" {
 			err = e.putPush(ctx, p)

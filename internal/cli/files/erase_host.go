@@ -3,6 +3,7 @@ package files
 import (
 	"context"
 	"errors"
+	"path/filepath"
 
 	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
@@ -10,13 +11,18 @@ import (
 
 // omissions returns the exclusions of a push, and the unfinished erasures up to that push.
 func (s *syncer) omissions(p plan.Push) livedir.Omissions {
-	o := livedir.Omissions{ID: p.ID, TimeMs: p.TimeMs, Excluded: p.Excludes, Kept: p.Kept}
+	o := livedir.Omissions{ID: p.ID, TimeMs: p.TimeMs, Excluded: p.Excludes, Kept: p.Kept, OnErasedOriginal: s.noteErasedOriginal}
 	for _, e := range s.erasures {
 		if e.TimeMs <= p.TimeMs && !s.dir.HasErased(e.Name()) {
 			o.Erased = append(o.Erased, e.Path)
 		}
 	}
 	return o
+}
+
+func (s *syncer) noteErasedOriginal(name string) {
+	s.Logger.Warn("this host's own version of an erased file has the erased contents; it stays, and so does its copy in the state directory", "file", name)
+	s.discarded = truncate("the host had the erased contents of " + name + " before sync adopted that file, so they stay; delete the file, and its copy under " + filepath.Join(s.dir.Location(), "originals"))
 }
 
 // refreshErasures sets s.erasures. s.history must be current.
@@ -52,7 +58,8 @@ func (s *syncer) advanceErasure(ctx context.Context, e plan.Erasure) (err error)
 	}
 	err = errors.Join(err, s.dir.Erase(e.Path, func(id string) bool {
 		p, known := s.history.Find(id)
-		return known && p.TimeMs > e.TimeMs
+		mayReturn := s.Disk.Copy && !finished && id == state.Live.ID // see livedir.Omissions.BehindMs
+		return known && p.TimeMs > e.TimeMs || mayReturn
 	}))
 	if err != nil || !finished {
 		return err

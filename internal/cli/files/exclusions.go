@@ -101,11 +101,21 @@ func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) ([
 	return append(notIn(kept, index), p.Kept...), err
 }
 
+// releasedUpTo returns the files that the pushes between the live one and p have handed over to the hosts, even
+// if they were erased afterwards.
+func (s *syncer) releasedUpTo(ctx context.Context, p plan.Push) ([]string, error) {
+	missed := s.missed(p)
+	for i := range missed {
+		missed[i].Erased = ""
+	}
+	return keptBy(ctx, s.conn.Store, missed)
+}
+
 // missedPrunedPush reports whether a push between the live one and p is gone. If version 0.5 has pushed since, nothing
 // says which files it has excluded.
 func (s *syncer) missedPrunedPush(p plan.Push) bool {
 	live := s.dir.State().Live
-	for live.ID != "" && p.Compare(live) > 0 && p.Base != live.ID && p.Base != "" {
+	for live.ID != "" && p.TimeMs > live.TimeMs && p.Base != live.ID && p.Base != "" {
 		base, ok := s.history.Find(p.Base)
 		if !ok || base.Compare(p) >= 0 {
 			return !ok

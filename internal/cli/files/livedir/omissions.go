@@ -15,6 +15,11 @@ type Omissions struct {
 	Excluded plan.Excludes
 	// Kept has the files of earlier exclusions, which the host may have missed.
 	Kept []string
+	// Released has the files of missed exclusions that were erased afterwards. They stay if the host has changed them.
+	Released []string
+	// BehindMs is the time from which the directory has lacked a push. An edit that sync has undone since
+	// then returns if its file is excluded.
+	BehindMs int64
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
 	// Undone covers the pushes that rollbacks have undone. The host gets back what they have replaced.
@@ -23,6 +28,8 @@ type Omissions struct {
 	Pushed map[string]int64
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
 	OnRemove func(name, savedAs string)
+	// OnErasedOriginal, if set, is called if the original of an erased path has the pushed contents.
+	OnErasedOriginal func(name string)
 }
 
 // SetOmissions applies o to the candidates, switches and repairs of the tree o.ID, until the next call.
@@ -48,6 +55,41 @@ func (t *transition) erases(name string) bool {
 func (t *transition) excludes(name string) bool {
 	o := t.ownOmissions()
 	return (o.Excluded.Match(name) || slices.Contains(o.Kept, name)) && !t.erases(name)
+}
+
+// releases reports whether an exclusion hands a pushed file over to the host, even if it is erased too.
+func (t *transition) releases(name string) bool {
+	o := t.ownOmissions()
+	excluded := o.Excluded.Match(name) || slices.Contains(o.Kept, name) || slices.Contains(o.Released, name)
+	return excluded && t.ledger.owns(name) && t.pushed[name].Kind == absent
+}
+
+// keepsEdit reports whether the host has changed a file that the switch releases.
+func (t *transition) keepsEdit(name string) bool {
+	found := t.disk.at(name)
+	return t.releases(name) && found.isLeaf() && !slices.Contains(t.ledger.Owned[name], found.fingerprint())
+}
+
+// returningEdits returns the edits that sync has undone only because it had missed the exclusion of their files.
+func (t *transition) returningEdits() manifest {
+	edits := make(manifest)
+	for name, edit := range t.ledger.Edits {
+		if t.releases(name) && edit.TimeMs >= t.ownOmissions().BehindMs {
+			edits[name] = edit.Entry
+		}
+	}
+	return edits
+}
+
+// reportErasedOriginals finds the hosts that had the secret already, such as a clone of another host.
+func (t *transition) reportErasedOriginals() {
+	report := t.ownOmissions().OnErasedOriginal
+	for name, original := range t.ledger.Versions[0].Displaced {
+		wasPushed := slices.Contains(t.ledger.Owned[name], original.fingerprint())
+		if report != nil && original.Kind == regular && wasPushed && t.erases(name) {
+			report(name)
+		}
+	}
 }
 
 // mayExclude reports whether the switch removes a file that an unknown push may have handed over to the host.
@@ -92,6 +134,11 @@ func (t *transition) recordLeftovers() {
 		}
 		t.ledger.Left[name] = left // even if empty, for handsBack
 	}
+}
+
+// forgetEdits drops the edits that cannot return anymore.
+func (t *transition) forgetEdits() {
+	maps.DeleteFunc(t.ledger.Edits, func(_ string, edit takeover) bool { return edit.TimeMs < t.ownOmissions().BehindMs })
 }
 
 // forgetErased keeps a rollback from changing the erased paths that belong to the host again.

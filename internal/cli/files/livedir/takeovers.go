@@ -2,7 +2,7 @@ package livedir
 
 import "slices"
 
-// A takeover is an entry of the host, and the time of the push that has replaced it.
+// A takeover is an entry of the host, and the time of the push or repair that has replaced it.
 type takeover struct {
 	TimeMs int64 `json:"time_ms"`
 	Entry  entry `json:"entry"`

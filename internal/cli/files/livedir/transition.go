@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
@@ -67,6 +68,8 @@ func (t *transition) returning() manifest {
 			entries[name] = e
 		}
 	}
+	maps.Copy(entries, t.returningEdits())
+	maps.DeleteFunc(entries, func(name string, _ entry) bool { return t.erases(name) && t.keepsEdit(name) })
 	return entries
 }
 
@@ -103,7 +106,8 @@ func (t *transition) addRemovals() {
 	for name := range t.ledger.Owned {
 		_, wanted := t.want[name]
 		_, isHostDir := t.ledger.HostDirs[name]
-		if !wanted && !t.excludes(name) && !(isHostDir && t.staysDirectory(name)) {
+		stays := t.excludes(name) || t.keepsEdit(name) || isHostDir && t.staysDirectory(name)
+		if !wanted && !stays {
 			t.want[name] = entry{}
 		}
 	}
@@ -179,6 +183,7 @@ func (t *transition) run() error {
 	if len(changed) == 0 && t.id == t.current() && !t.ledger.Unsettled {
 		return t.saveLedger()
 	}
+	t.reportErasedOriginals()
 	t.ledger.Unsettled = true // first, so that a revert also releases the claims
 	if err := each(t.want.paths(), t.claim); err != nil {
 		return err
@@ -202,6 +207,7 @@ func (t *transition) run() error {
 	t.recordLeftovers()
 	t.ledger.settle(t.id, t.version, t.pushed)
 	t.settleTakeovers()
+	t.forgetEdits()
 	t.forgetErased()
 	return t.saveLedger()
 }
@@ -249,6 +255,8 @@ func (t *transition) claim(name string) error {
 		if err := t.save(t.dir, name, found, saved); err != nil {
 			return err
 		}
+		found.Source = saved
+		t.ledger.Edits[name] = takeover{time.Now().UnixMilli(), found}
 		t.discarded(name, saved)
 	case found.isLeaf() && !same && t.mayExclude(name):
 		saved := path.Join(editedPath, cmp.Or(t.current(), "none")+"-removed", name) // beside any saved edit
