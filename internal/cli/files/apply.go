@@ -85,7 +85,8 @@ func (s *syncer) omissionsOfSwitch(ctx context.Context, p plan.Push, index plan.
 		}
 	}
 	o.Undone, o.BehindMs = s.history.Undone(p), p.TimeMs
-	if missed := s.missed(p); s.missedPrunedPush(p) {
+	missed := s.missed(p)
+	if s.missedPrunedPush(p) {
 		o.OnRemove, o.BehindMs = s.noteRemoval, s.dir.State().Live.TimeMs
 	} else if len(missed) > 0 {
 		o.BehindMs = missed[len(missed)-1].TimeMs
