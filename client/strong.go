@@ -272,7 +272,7 @@ type Compare struct {
 }
 
 // Guard returns a Compare that holds while the lock is held under the given fencing
-// token. With the token 0, it holds while nobody holds the lock.
+// token. With the token 0, it holds while the lock is free.
 func Guard(lock string, token FencingToken) Compare {
 	return Compare{Key: lock, Target: TargetToken, Relation: Equal, Number: uint64(token)}
 }

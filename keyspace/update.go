@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
@@ -178,7 +178,7 @@ func editError(err error) error {
 	var quotaErr *crdt.RightsError
 	switch {
 	case errors.Is(err, crdt.ErrWrongType): // both sentinels have the same text, so do not repeat it
-		return fmt.Errorf("%w: %s", client.ErrWrongType, strings.TrimPrefix(err.Error(), crdt.ErrWrongType.Error()+": "))
+		return fmt.Errorf("%w: %s", client.ErrWrongType, oldmessage.Detail(err, crdt.ErrWrongType.Error()))
 	case errors.As(err, &quotaErr):
 		return &client.RightsError{Have: int64(quotaErr.Have), Need: int64(quotaErr.Need)}
 	case errors.Is(err, crdt.ErrBatchSize):

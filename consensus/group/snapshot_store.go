@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -224,7 +225,7 @@ func requireSnapshot(log logstore.Log, index uint64) error {
 // requiredSnapshot returns the index that requireSnapshot recorded, or 0.
 func requiredSnapshot(log logstore.Log) (uint64, error) {
 	index, err := log.GetUint64(keyRequiredSnapshot)
-	if err != nil && err.Error() == "not found" { // how Raft itself recognizes a missing key
+	if oldmessage.StoreLacksKey.Is(err) {
 		return 0, nil
 	}
 	return index, err

@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/meshkv/meshkv/consensus/calls"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/placement"
 	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // The RPCs that are addressed to a host (hostGroup) rather than to a replica, each with
@@ -112,7 +112,9 @@ func toRefusal(err error) *calls.Refusal {
 
 // fromRefusal is the inverse of toRefusal.
 func fromRefusal(r *calls.Refusal) error {
-	wrap := func(is error) error { return fmt.Errorf("%w: %s", is, strings.TrimPrefix(r.Detail, is.Error()+": ")) }
+	wrap := func(is error) error {
+		return fmt.Errorf("%w: %s", is, oldmessage.Detail(errors.New(r.Detail), is.Error()))
+	}
 	if r.Code == refusedUnknown {
 		return wrap(group.ErrUnknownOutcome)
 	}

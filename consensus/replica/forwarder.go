@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // A bundle is a CallPropose with several commands. The request is bundleMarker, followed by
@@ -136,7 +136,7 @@ func (r *Replica) forwardAlone(ctx context.Context, leader string, cmd []byte) (
 // fromOlderLeader reports whether err is the response of a leader that has mistaken a note or a
 // bundle for a malformed command.
 func fromOlderLeader(err error) bool {
-	return errors.Is(err, group.ErrNotApplied) && strings.HasSuffix(err.Error(), machine.ErrMalformed.Error())
+	return errors.Is(err, group.ErrNotApplied) && oldmessage.MalformedCommand.In(err)
 }
 
 // start counts a command as in flight. If bundling is possible and worthwhile, it adds the command

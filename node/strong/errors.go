@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/group"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/consensus/replica"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/storage"
 )
@@ -56,10 +56,7 @@ func clientError(err error) error {
 		if !errors.Is(err, f.is) {
 			continue
 		}
-		if strings.HasPrefix(err.Error(), f.as.Error()+":") {
-			return fmt.Errorf("%.0w%w", f.as, err) // matches f.as without repeating its text
-		}
-		return fmt.Errorf("%w: %w", f.as, err)
+		return fmt.Errorf("%w: %s%.0w", f.as, oldmessage.Detail(err, f.as.Error()), err) // matches both, and names the class once
 	}
 	return err
 }

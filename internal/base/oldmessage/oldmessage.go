@@ -1,13 +1,16 @@
-// Package oldmessage recognizes the errors that released versions report only as text. Those sentences
-// cannot change anymore. Errors of this version must be matched with errors.Is or errors.AsType.
+// Package oldmessage recognizes the errors that released versions of meshkv, and of the programs and libraries
+// that it uses, report only as text. Those sentences cannot change anymore. Errors of this version must be matched with errors.Is or errors.AsType.
 package oldmessage
 
-import "strings"
+import (
+	"regexp"
+	"strings"
+)
 
 // A Message is a part of an error's text, as some released version sends it.
 type Message string
 
-// The messages.
+// The messages of meshkv.
 const (
 	UnknownRoute     Message = "no such path"
 	UnknownOperation Message = "does not know"
@@ -16,7 +19,42 @@ const (
 	UnknownMeta      Message = `unknown field "meta"`
 	UnknownUndo      Message = `unknown field "undo"`
 	ServerBefore03   Message = "needs version 0.3 at every server"
+	MalformedCommand Message = "malformed command"
 )
+
+// The messages of other programs and libraries, which export no error for them.
+const (
+	StoreLacksKey    Message = "not found" // a raft.StableStore; Raft itself recognizes it by this text
+	NoIptablesTable  Message = "does not exist"
+	NoNftables       Message = "not supported"
+	FilterTooComplex Message = "max number of expr" // go-bexpr
+	OtherTLSProtocol Message = "tls: no application protocol"
+	UnknownJSONField Message = "json: unknown field "
+)
+
+// missingChain matches the errors of each variant of iptables about a chain that Docker creates only when it starts.
+var missingChain = regexp.MustCompile(`DOCKER.*: (Chain 'DOCKER[^']*' does not exist|No chain/target/match by that name|Couldn't load target .DOCKER[^']*')`)
 
 // In reports whether err has the message. err may be nil.
 func (m Message) In(err error) bool { return err != nil && strings.Contains(err.Error(), string(m)) }
+
+// Is reports whether the message is the whole text of err. err may be nil.
+func (m Message) Is(err error) bool { return err != nil && err.Error() == string(m) }
+
+// After returns the text of err that follows the message, and whether err has the message.
+func (m Message) After(err error) (rest string, found bool) {
+	_, rest, found = strings.Cut(err.Error(), string(m))
+	return rest, found
+}
+
+// MissingDockerChain returns the part of err that says so, if iptables lacks a chain of Docker, and otherwise "".
+func MissingDockerChain(err error) string {
+	if m := missingChain.FindStringSubmatch(err.Error()); m != nil {
+		return m[1]
+	}
+	return ""
+}
+
+// Detail returns the text of err without the name of its class, for a message that names the class itself.
+// Every released version sends class and detail as one text, so a peer's error has no field for the latter.
+func Detail(err error, class string) string { return strings.ReplaceAll(err.Error(), class+": ", "") }

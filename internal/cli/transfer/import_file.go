@@ -22,6 +22,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/kvfile"
@@ -385,7 +386,7 @@ func parseExportLine(line []byte, n int) (l exportLine, err error) {
 	case errors.As(err, &wrong):
 		return l, fmt.Errorf("line %d: %q cannot be a %s: %s", n, wrong.Field, wrong.Value, jsonForm(wrong.Field))
 	case err != nil:
-		return l, fmt.Errorf("line %d: invalid export line: %s", n, strings.TrimPrefix(err.Error(), "json: "))
+		return l, fmt.Errorf("line %d: invalid export line: %s", n, oldmessage.Detail(err, "json"))
 	}
 	if _, err := d.Token(); err != io.EOF {
 		return l, fmt.Errorf("line %d: text follows the object; write one object per line", n)

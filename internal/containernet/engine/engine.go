@@ -15,7 +15,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/containernet"
 )
 
@@ -222,12 +222,9 @@ func (e *engine) Create(ctx context.Context, h containernet.Host, s containernet
 	return nil
 }
 
-// missingChain matches the errors of each variant of iptables about a chain that Docker creates only when it starts.
-var missingChain = regexp.MustCompile(`DOCKER.*: (Chain 'DOCKER[^']*' does not exist|No chain/target/match by that name|Couldn't load target .DOCKER[^']*')`)
-
 func explainMissingChain(err error) error {
-	if m := missingChain.FindStringSubmatch(err.Error()); m != nil {
-		return fmt.Errorf("the iptables chains of Docker are missing (%s), as after a flush of the firewall; run 'systemctl restart docker' on that host, which stops its containers unless live-restore is on", m[1])
+	if cause := oldmessage.MissingDockerChain(err); cause != "" {
+		return fmt.Errorf("the iptables chains of Docker are missing (%s), as after a flush of the firewall; run 'systemctl restart docker' on that host, which stops its containers unless live-restore is on", cause)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/containernet"
 )
 
@@ -36,7 +37,7 @@ var errNoTable = errors.New("the kernel lacks the iptables table")
 
 func (t table) list(ctx context.Context) (string, error) {
 	listing, err := run(ctx, "", "iptables", "-w", "-t", t.name, "-S")
-	if err != nil && strings.Contains(err.Error(), "does not exist") {
+	if oldmessage.NoIptablesTable.In(err) {
 		err = fmt.Errorf("%w %s; load the module iptable_%[2]s", errNoTable, t.name)
 	}
 	return listing, err

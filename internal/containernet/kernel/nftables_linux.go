@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/containernet"
 )
 
@@ -45,7 +46,7 @@ func editNFT(ctx context.Context, h containernet.Host, script string) (edited bo
 		return false, nil
 	}
 	if _, err = run(ctx, script, "nft", "-f", "-"); err != nil {
-		if _, err := run(ctx, "", "nft", "list", "tables"); err != nil && strings.Contains(err.Error(), "not supported") {
+		if _, err := run(ctx, "", "nft", "list", "tables"); oldmessage.NoNftables.In(err) {
 			return false, nil // the program is installed, but the kernel has no nftables
 		}
 	}

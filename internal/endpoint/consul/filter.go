@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"reflect"
 	"regexp/syntax"
-	"strings"
 
 	"github.com/hashicorp/go-bexpr"
+
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // Limits of a ?filter expression. With them, the cost of a filter is at most proportional to
@@ -58,7 +59,7 @@ func checkFilterCost(text string) error {
 	}
 	tree, err := bexpr.Parse("", []byte(text), bexpr.MaxExpressions(maxFilterSteps))
 	switch {
-	case err != nil && strings.Contains(err.Error(), "max number of expr"): // the error is not exported
+	case oldmessage.FilterTooComplex.In(err):
 		return fmt.Errorf("it takes more than %d steps to parse; use fewer levels of parentheses", maxFilterSteps)
 	case err != nil:
 		return err

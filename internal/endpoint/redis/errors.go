@@ -2,9 +2,9 @@ package redis
 
 import (
 	"errors"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/endpoint/redis/rediscmd"
 )
 
@@ -51,8 +51,8 @@ func (c *conn) replyErr(err error) {
 		return
 	case errors.Is(err, client.ErrUnknownOutcome): // always plain ERR, so that clients do not retry automatically
 		// Several layers add this prefix as they wrap the error. Show it once.
-		prefix := client.ErrUnknownOutcome.Error() + ": "
-		c.out.fail("ERR", prefix+strings.ReplaceAll(err.Error(), prefix, ""))
+		class := client.ErrUnknownOutcome.Error()
+		c.out.fail("ERR", class+": "+oldmessage.Detail(err, class))
 		return
 	}
 	for _, known := range codes {

@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // This file adds locations (line, operation and field) to the errors of hand-written
@@ -115,7 +117,7 @@ func Explain(text []byte, err error) error {
 		}
 		return fmt.Sprintf("line %d, ", lineAt(text, at))
 	}
-	switch unknown, found := strings.CutPrefix(err.Error(), "json: unknown field "); {
+	switch unknown, found := oldmessage.UnknownJSONField.After(err); {
 	case found:
 		where := ""
 		if i := bytes.Index(text, []byte(unknown)); i >= 0 {

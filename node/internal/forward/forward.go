@@ -15,13 +15,13 @@ import (
 	"log/slog"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -247,10 +247,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		}
 		if err = peerErr; !noQuorum {
 			// The peer's error usually repeats that a node is not reachable.
-			text := peerErr.Error()
-			if _, cause, ok := strings.Cut(text, client.ErrUnavailable.Error()+": "); ok {
-				text = cause
-			}
+			text := oldmessage.Detail(peerErr, client.ErrUnavailable.Error())
 			err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
@@ -129,7 +130,7 @@ func (k *Keeper) choose(ctx context.Context, c *client.Call) (client.Past, error
 			answers = append(answers, pages[i])
 		case errors.Is(err, client.ErrNotFound): // the node does not keep this history
 		case errors.Is(err, client.ErrCompacted):
-			reasons = append(reasons, strings.TrimPrefix(err.Error(), errNoHistory(c.Keyspace, "").Error()))
+			reasons = append(reasons, oldmessage.Detail(err, noHistory(c.Keyspace)))
 		case errors.Is(err, client.ErrBadRequest) && !slices.Contains(errs, nil):
 			return client.Past{}, err
 		default:

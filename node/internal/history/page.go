@@ -121,5 +121,9 @@ func (p *page) addChange(c client.PastChange) {
 
 // errNoHistory returns the error for a time whose state is not known.
 func errNoHistory(keyspace, why string) error {
-	return &usererr.Error{Cause: client.ErrCompacted, Text: "no history of keyspace " + keyspace + " for that time: " + why}
+	return &usererr.Error{Cause: client.ErrCompacted, Text: noHistory(keyspace) + ": " + why}
+}
+
+func noHistory(keyspace string) string {
+	return "no history of keyspace " + keyspace + " for that time"
 }

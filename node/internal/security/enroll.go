@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -132,9 +132,8 @@ func (p *Plan) enrollOnce(ctx context.Context, o Options, send joinFunc) (*join.
 }
 
 // explainWrongPort rewords the error of a TLS handshake with a listener of another protocol.
-// crypto/tls exports no error for the alert.
 func explainWrongPort(err error) error {
-	if err == nil || !strings.HasSuffix(err.Error(), "tls: no application protocol") && !errors.As(err, new(tls.RecordHeaderError)) {
+	if !oldmessage.OtherTLSProtocol.In(err) && !errors.As(err, new(tls.RecordHeaderError)) {
 		return err
 	}
 	return &usererr.Error{Text: "this is not a mesh port, and may be the API's; use the node's mesh port (" + peers.MeshPort + " by default), as 'meshkv join-token' prints it", Cause: err}

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -53,7 +54,7 @@ func (a *Admin) Recover(ctx context.Context, o client.RecoverOptions) (report cl
 			}
 		}
 		if errors.Is(err, host.ErrNotReady) { // report this as ErrUnavailable; ErrNoQuorum would tell the caller of Recover nothing new
-			return fmt.Errorf("%w: %s", client.ErrUnavailable, strings.TrimPrefix(err.Error(), host.ErrNotReady.Error()+": "))
+			return fmt.Errorf("%w: %s", client.ErrUnavailable, oldmessage.Detail(err, host.ErrNotReady.Error()))
 		}
 		return err
 	}, func(ctx context.Context, c *client.Client) (err error) {
