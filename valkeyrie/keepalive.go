@@ -10,16 +10,18 @@ import (
 )
 
 const (
-	// restoreTimeout limits one attempt to write a lost key again, and restoreDelay is the pause after a failed one.
-	restoreTimeout = 10 * time.Second
-	restoreDelay   = time.Second
+	// keeperTimeout limits one check of a kept key, and one attempt to write it again.
+	keeperTimeout = 10 * time.Second
+	// keeperDelay is the least time between two of those.
+	keeperDelay = time.Second
 )
 
 // errReplaced means that another write has replaced a kept key.
 var errReplaced = errors.New("the key has been replaced")
 
 // A keeper writes a key again whenever it has expired with its session. It exits when another write
-// replaces or deletes the key.
+// replaces or deletes the key. It reads the key once per TTL to notice that, because a watch for each
+// key would use up the watches that a node allows.
 type keeper struct {
 	store *Store
 	key   string
@@ -60,8 +62,17 @@ func (s *Store) remove(k *keeper) {
 	}
 }
 
+// supersede stops the keeper of a key if a later write of this store has replaced or deleted the key.
+func (s *Store) supersede(key string, by client.Version) {
+	s.keepersMu.Lock()
+	defer s.keepersMu.Unlock()
+	if k := s.keepers[key]; k != nil && k.first.Seq < by.Seq {
+		k.stop()
+	}
+}
+
 // stopKeepers must precede a delete, which a keeper would miss while its key is expired.
-func (s *Store) stopKeepers(match func(key string) bool) {
+func (s *Store) stopKeepers(ctx context.Context, match func(key string) bool) error {
 	var stopped []*keeper
 	s.keepersMu.Lock()
 	for key, k := range s.keepers {
@@ -72,90 +83,70 @@ func (s *Store) stopKeepers(match func(key string) bool) {
 	}
 	s.keepersMu.Unlock()
 	for _, k := range stopped {
-		<-k.done
+		select {
+		case <-k.done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
+	return nil
 }
 
 func (k *keeper) run(ctx context.Context, session client.Session, version client.Version) {
-	for k.awaitLoss(ctx, session, version) {
+	for {
 		var err error
-		if session, version, err = k.restore(ctx, version); err != nil {
+		select {
+		case <-ctx.Done():
+			return
+		case <-session.Lost():
+			session, version, err = k.restore(ctx, version)
+		case <-time.After(max(k.ttl, keeperDelay)):
+			if k.isGone(ctx, version) && !isLost(session) { // a session is lost before its keys expire
+				return
+			}
+		}
+		if err != nil {
 			return
 		}
 	}
 }
 
-// awaitLoss returns true once the session is lost, and false if the version is replaced or deleted before that.
-func (k *keeper) awaitLoss(ctx context.Context, session client.Session, version client.Version) bool {
-	watching, cancel := context.WithCancel(ctx)
-	replaced := make(chan bool, 1)
-	go func() {
-		defer close(replaced)
-		replaced <- k.watch(watching, version)
-	}()
-	defer func() {
-		cancel()
-		for range replaced {
-		}
-	}()
+func isLost(session client.Session) bool {
 	select {
-	case <-ctx.Done():
 	case <-session.Lost():
-	case gone := <-replaced:
-		if !gone { // the watch has failed, so only restore can notice another write
-			select {
-			case <-ctx.Done():
-			case <-session.Lost():
-			}
-		}
-	}
-	select {
-	case <-session.Lost(): // never later than the key's expiry
-		return ctx.Err() == nil
+		return true
 	default:
 		return false
 	}
 }
 
-// watch returns true when the version is no longer current, and false if the watch fails.
-func (k *keeper) watch(ctx context.Context, version client.Version) bool {
-	w, err := client.WatchKey(ctx, k.store.strong, k.key, nil)
-	if err != nil {
-		return false
-	}
-	defer w.Close()
-	for seen := false; ; { // the replica may not have the version yet
-		e, err := w.Next(ctx)
-		switch {
-		case err != nil:
-			return false
-		case e.Type == client.EventPut && e.Entry.Version.Seq > version.Seq, e.Type == client.EventDelete && seen:
-			return true
-		case e.Type == client.EventPut:
-			seen = e.Entry.Version == version
-		}
-	}
+// isGone reports whether the key is known to have lost a version.
+func (k *keeper) isGone(ctx context.Context, version client.Version) bool {
+	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
+	defer cancel()
+	e, err := k.store.strong.Get(ctx, k.key, &client.GetOptions{Linearizable: true})
+	return errors.Is(err, client.ErrNotFound) || err == nil && e.Version != version
 }
 
 // restore binds the key to a new session. It tries until that succeeds, the key is replaced, or ctx is done.
 func (k *keeper) restore(ctx context.Context, lost client.Version) (client.Session, client.Version, error) {
-	for maybeWritten := false; ; {
+	for maybeWritten := false; ctx.Err() == nil; {
 		session, version, err := k.tryRestore(ctx, lost, maybeWritten)
-		maybeWritten = maybeWritten || errors.Is(err, client.ErrUnknownOutcome)
 		if err == nil || errors.Is(err, errReplaced) {
 			return session, version, err
 		}
+		maybeWritten = maybeWritten || errors.Is(err, client.ErrUnknownOutcome)
 		select {
 		case <-ctx.Done():
-			return nil, client.Version{}, ctx.Err()
-		case <-time.After(restoreDelay):
+		case <-time.After(keeperDelay):
 		}
 	}
+	return nil, client.Version{}, ctx.Err()
 }
 
 // tryRestore makes one attempt. maybeWritten means that the outcome of an earlier one is unknown.
 func (k *keeper) tryRestore(ctx context.Context, lost client.Version, maybeWritten bool) (_ client.Session, none client.Version, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, restoreTimeout)
+	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
 	defer cancel()
 	opts := client.PutOptions{}
 	switch e, err := k.store.strong.Get(ctx, k.key, &client.GetOptions{Linearizable: true}); {
@@ -173,6 +164,9 @@ func (k *keeper) tryRestore(ctx context.Context, lost client.Version, maybeWritt
 		return nil, none, err
 	}
 	opts.Session = session.ID()
-	version, err := k.store.strong.Put(ctx, k.key, k.value, &opts)
+	// A canceled write could still commit, after the delete that has stopped the keeper.
+	writing, cancelWrite := context.WithTimeout(k.store.lifetime, keeperTimeout)
+	defer cancelWrite()
+	version, err := k.store.strong.Put(writing, k.key, k.value, &opts)
 	return session, version, err
 }

@@ -55,9 +55,9 @@ type Store struct {
 	end      context.CancelFunc
 	lifetime context.Context // done after Close
 
-	mu       sync.Mutex                       // protects sessions
-	sessions map[time.Duration]client.Session // sessions for keys written with KeepAlive, by TTL
-	wg       sync.WaitGroup                   // goroutines of watches, keepers and expiring locks
+	sessionsLock chan struct{}                    // protects sessions; unlike a mutex, it lets a caller give up
+	sessions     map[time.Duration]client.Session // sessions for keys written with KeepAlive, by TTL
+	wg           sync.WaitGroup                   // goroutines of watches, keepers and expiring locks
 
 	keepersMu sync.Mutex         // protects keepers
 	keepers   map[string]*keeper // by key
@@ -90,7 +90,7 @@ func New(ctx context.Context, endpoints []string, config *Config) (*Store, error
 	lifetime, end := context.WithCancel(context.Background())
 	return &Store{
 		c: c, ks: ks, strong: strong, end: end, lifetime: lifetime,
-		sessions: make(map[time.Duration]client.Session), keepers: make(map[string]*keeper),
+		sessionsLock: make(chan struct{}, 1), sessions: make(map[time.Duration]client.Session), keepers: make(map[string]*keeper),
 	}, nil
 }
 
@@ -184,7 +184,8 @@ func (s *Store) List(ctx context.Context, directory string, o *store.ReadOptions
 // Put implements store.Store. A key written with KeepAlive exists while the store is
 // open, and for at most its TTL afterwards. It also expires if the store cannot reach a
 // quorum for its TTL. The store then writes it again as soon as it can, unless the key has
-// been replaced, or was deleted before the outage. AtomicPut does not do that.
+// another value by then, or was deleted. The store can miss a delete by another client
+// during the outage, or in the last TTL before it. It never repeats an AtomicPut.
 func (s *Store) Put(ctx context.Context, key string, value []byte, o *store.WriteOptions) error {
 	version, session, err := s.put(ctx, key, value, o, client.PutOptions{})
 	if err == nil && session != nil {
@@ -206,20 +207,23 @@ func (s *Store) put(ctx context.Context, key string, value []byte, o *store.Writ
 		opts.TTL = o.TTL
 	}
 	version, err = s.ks.Put(ctx, key, value, &opts)
+	if err == nil {
+		s.supersede(key, version)
+	}
 	return version, session, err
 }
 
 // session returns a session with the given TTL that is kept alive until the store is
 // closed.
 func (s *Store) session(ctx context.Context, ttl time.Duration) (client.Session, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if x := s.sessions[ttl]; x != nil {
-		select {
-		case <-x.Lost():
-		default:
-			return x, nil
-		}
+	select {
+	case s.sessionsLock <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	defer func() { <-s.sessionsLock }()
+	if x := s.sessions[ttl]; x != nil && !isLost(x) {
+		return x, nil
 	}
 	x, err := s.strong.NewSession(ctx, &client.SessionOptions{TTL: ttl})
 	if err != nil {
@@ -231,7 +235,9 @@ func (s *Store) session(ctx context.Context, ttl time.Duration) (client.Session,
 
 // Delete implements store.Store.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	s.stopKeepers(func(kept string) bool { return kept == key })
+	if err := s.stopKeepers(ctx, func(kept string) bool { return kept == key }); err != nil {
+		return err
+	}
 	d, err := s.ks.Delete(ctx, key, nil)
 	if err == nil && !d.Deleted {
 		return store.ErrKeyNotFound
@@ -241,7 +247,9 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 
 // DeleteTree implements store.Store. It does not delete the directory's own key.
 func (s *Store) DeleteTree(ctx context.Context, directory string) error {
-	s.stopKeepers(func(key string) bool { return strings.HasPrefix(key, prefixOf(directory)) })
+	if err := s.stopKeepers(ctx, func(key string) bool { return strings.HasPrefix(key, prefixOf(directory)) }); err != nil {
+		return err
+	}
 	_, err := client.DeletePrefix(ctx, s.strong, prefixOf(directory))
 	return storeError(err)
 }
@@ -270,9 +278,11 @@ func (s *Store) AtomicDelete(ctx context.Context, key string, previous *store.KV
 	if previous == nil || previous.LastIndex == 0 {
 		return false, store.ErrPreviousNotSpecified
 	}
-	_, err := s.ks.Delete(ctx, key, &client.DeleteOptions{IfVersion: client.Version{Seq: previous.LastIndex}})
+	d, err := s.ks.Delete(ctx, key, &client.DeleteOptions{IfVersion: client.Version{Seq: previous.LastIndex}})
 	var conflict *client.ConflictError
 	switch {
+	case err == nil:
+		s.supersede(key, d.Version)
 	case errors.As(err, &conflict) && conflict.Version.IsZero():
 		return false, store.ErrKeyNotFound
 	case errors.Is(err, client.ErrConflict):

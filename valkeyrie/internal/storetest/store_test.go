@@ -161,13 +161,12 @@ func TestKeepAliveOutlastsOutage(t *testing.T) {
 			}
 		}
 		for _, value := range []string{"old", "new"} {
-			for _, key := range []string{"deleted", "kept", "taken", "withdrawn"} {
+			for _, key := range []string{"deleted", "kept", "kept too", "taken", "withdrawn"} {
 				must(kv.Put(ctx, key, []byte(value), &store.WriteOptions{TTL: 10 * time.Second, KeepAlive: true}))
 			}
 		}
-		nodetest.Settle(time.Second)
 		must(other.Delete(ctx, "deleted"))
-		expect("kept=new taken=new withdrawn=new ")
+		expect("kept=new kept too=new taken=new withdrawn=new ")
 
 		cluster.Net.Isolate(machines[1].Name())
 		expect("")
@@ -178,12 +177,12 @@ func TestKeepAliveOutlastsOutage(t *testing.T) {
 			t.Error("a delete has succeeded in the partition")
 		}
 		cluster.Net.Heal()
-		expect("kept=new taken=other ")
+		expect("kept=new kept too=new taken=other ")
 
 		cluster.Net.Isolate(machines[1].Name())
 		expect("taken=other ")
 		cluster.Net.Heal()
-		expect("kept=new taken=other ")
+		expect("kept=new kept too=new taken=other ")
 		kv.Close()
 		expect("taken=other ")
 	})
