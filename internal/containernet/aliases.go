@@ -140,7 +140,7 @@ func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
 		}
 	}
 	if x.reserved(name, a) {
-		return nil
+		return x.successors(name, a)
 	}
 	isService := x.services[name] && !strings.Contains(name, ".") // a service with a dot has no short name
 	for _, network := range a.networks {

@@ -177,6 +177,8 @@ func TestReservations(t *testing.T) {
 		"a known container":          {[][]Container{{own, plain}, {}, {plain}}, "NXDOMAIN"},
 		"a successor":                {[][]Container{{own, rival}, {}, {plain}}, "plain"},
 		"an immediate successor":     {[][]Container{{own, rival}, {plain}}, "plain"},
+		"a successor beside a rival": {[][]Container{{own, rival}, {rival}, {rival, plain}, {rival, plain}}, "plain"},
+		"the successor has stopped":  {[][]Container{{own, rival}, {rival}, {rival, plain}, {rival}}, "NXDOMAIN"},
 		"a name with one meaning":    {[][]Container{{own}, {}, {rival}}, "rival"},
 		"the container has returned": {[][]Container{{own, rival}, {rival}, {own, rival}}, "own"},
 	} {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/client"
 )
 
 const (
@@ -49,17 +51,13 @@ func claimsOf(stored []storedClaim) claims {
 	return cs
 }
 
-// stopped returns the recent claims that have no container in x. A container without a project that has
-// not used a name before takes it over, as when a database moves out of its Compose file.
+// stopped returns the recent claims that have no container in x.
 func (cs claims) stopped(x *aliasIndex, now time.Time) claims {
 	runs := func(c claim) bool { return slices.Contains(x.scopes[c.name], c.scope) }
 	stopped := make(claims)
 	for c, since := range cs {
 		since = cmp.Or(since, now.Unix())
-		successor := claim{c.name, scope{network: c.network}}
-		_, isRival := cs[successor]
-		replaced := runs(successor) && !isRival
-		if !runs(c) && !replaced && now.Sub(time.Unix(since, 0)) < reservationTime {
+		if !runs(c) && now.Sub(time.Unix(since, 0)) < reservationTime {
 			stopped[c] = since
 		}
 	}
@@ -73,8 +71,12 @@ func (cs claims) stopped(x *aliasIndex, now time.Time) claims {
 // reserve sets the claims of a new index, and adds the reservations to its scopes.
 func (x *aliasIndex) reserve(previous claims, now time.Time) {
 	x.claims = previous.stopped(x, now)
+	successors := make(map[claim]bool)
 	for c := range x.claims {
 		if c.project != "" {
+			successor := claim{c.name, scope{network: c.network}}
+			_, isRival := previous[successor]
+			successors[successor] = !isRival
 			x.scopes[c.name] = append(x.scopes[c.name], c.scope)
 		}
 	}
@@ -83,8 +85,9 @@ func (x *aliasIndex) reserve(previous claims, now time.Time) {
 			continue
 		}
 		for _, s := range scopes {
-			if _, stopped := x.claims[claim{name, s}]; !stopped && s.network != "" {
-				x.claims[claim{name, s}] = 0
+			c := claim{name, s}
+			if _, stopped := x.claims[c]; !stopped && s.network != "" && !successors[c] {
+				x.claims[c] = 0
 			}
 		}
 	}
@@ -96,4 +99,22 @@ func (x aliasIndex) reserved(name string, a asker) bool {
 	return project != "" && slices.ContainsFunc(a.networks, func(network string) bool {
 		return x.claims[claim{name, scope{network, project}}] != 0
 	})
+}
+
+// successors returns the containers that stand in for the one that a's reservation is about, as when a database
+// moves out of its Compose file. They have no project, and no claim, because they have got the name later.
+func (x aliasIndex) successors(name string, a asker) []client.ServiceInstance {
+	for _, network := range a.networks {
+		_, isRival := x.claims[claim{name, scope{network: network}}]
+		if isRival || x.claims[claim{name, scope{network, a.preferredProject(name)}}] == 0 {
+			continue
+		}
+		found := slices.DeleteFunc(slices.Clone(x.named[scopedName{network, name}]), func(i client.ServiceInstance) bool {
+			return i.Service.Meta[projectKey] != ""
+		})
+		if len(found) > 0 {
+			return found
+		}
+	}
+	return nil
 }
