@@ -229,6 +229,7 @@ func TestEditSurvivesMissedExclusion(t *testing.T) {
 				}
 				if name != "erased" {
 					f.push(m, tree{"a": "2"})
+					f.prune(m)
 					want["a"] = "2"
 				}
 				absent.start()
@@ -240,21 +241,61 @@ func TestEditSurvivesMissedExclusion(t *testing.T) {
 	}
 }
 
-func TestErasureNamesHostWhoseOriginalIsTheSecret(t *testing.T) {
-	runAbsence(t, func(f *fleet, m *nodetest.Machine, _ *host) {
-		must(f.t, os.WriteFile(filepath.Join(f.hosts[1].dir, "main"), []byte("secret"), 0o644))
-		f.push(m, tree{"a": "1", "main": "secret"})
+func TestErasureNamesHostsThatKeepAnOriginal(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, clone *host) {
+		must(f.t, os.WriteFile(filepath.Join(clone.dir, ".env"), []byte("secret"), 0o644))
+		f.push(m, tree{"a": "1", ".env": "secret"})
+		f.push(m, tree{"a": "2"})
 		var warnings []string
-		_, err := f.store(m).Erase(f.t.Context(), m.Node, "main", PublishOptions{Wait: time.Minute, Progress: func(line string) {
+		_, err := f.store(m).Erase(f.t.Context(), m.Node, ".env", PublishOptions{Wait: time.Minute, Progress: func(line string) {
 			if strings.HasPrefix(line, "warning") {
 				warnings = append(warnings, line)
 			}
 		}})
 		must(f.t, err)
-		if len(warnings) != 1 || !strings.HasPrefix(warnings[0], "warning from a2: the host had the erased contents of main") {
+		if len(warnings) != 1 || !strings.HasPrefix(warnings[0], "warning from a2: the erasure spares the .env") {
 			f.t.Errorf("got the warnings %q, want one from a2", warnings)
 		}
-		f.await(tree{"a": "1", "main": "secret"}, f.hosts[1])
+	})
+}
+
+func TestFailedExclusionKeepsOriginalAndEdit(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+		f.push(m, tree{"a": "1", "main": "pushed"})
+		absent.goAway()
+		f.pushExcluding(m, tree{"a": "2"}, "main")
+		must(f.t, os.WriteFile(filepath.Join(absent.dir, "main"), []byte("edited"), 0o644))
+		absent.failReload.Store(true)
+		absent.start()
+		f.await(tree{"a": "1", "main": "pushed"}, absent)
+		f.pushExcluding(m, tree{"a": "3"}, "main")
+		f.await(tree{"a": "3", "main": "edited"}, absent)
+		saved, _ := filepath.Glob(filepath.Join(absent.stateDir, "*", "originals", "*"))
+		if len(saved) != 1 || readTree(saved[0])["main"] != "own" {
+			f.t.Errorf("the originals in %q lack the host's file", saved)
+		}
+	})
+}
+
+func TestUndoneEditDoesNotReturnAfterRejectedPush(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, _ *host) {
+		f.push(m, tree{"a": "1", "main": "pushed"})
+		wantError(f.t, f.startPush(m, tree{"main": "pushed", "verdict": "fail check"}, "", pushOptions{}).wait(), "syntax error")
+		f.writeOwn("main")
+		nodetest.Settle(time.Minute)
+		f.pushExcluding(m, tree{"a": "2"}, "main")
+		f.await(tree{"a": "2", "main": "pushed"}, f.hosts...)
+	})
+}
+
+func TestRollbackLeavesExcludedPathAlone(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, _ *host) {
+		first := f.push(m, tree{"a": "1"})
+		f.push(m, tree{"a": "2", "main": "pushed"})
+		f.push(m, tree{"a": "3"})
+		f.pushExcluding(m, tree{"a": "4"}, "main")
+		f.rollBack(m, first.Push.ID)
+		f.await(tree{"a": "1"}, f.hosts...)
 	})
 }
 

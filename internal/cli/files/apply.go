@@ -79,18 +79,10 @@ func (s *syncer) omissionsOfSwitch(ctx context.Context, p plan.Push, index plan.
 	if o.Kept, err = s.keptUpTo(ctx, p, index); err != nil {
 		return o, err
 	}
-	if len(o.Erased) > 0 {
-		if o.Released, err = s.releasedUpTo(ctx, p); err != nil {
-			return o, err
-		}
-	}
-	o.Undone, o.BehindMs = s.history.Undone(p), p.TimeMs
-	missed := s.missed(p)
 	if s.missedPrunedPush(p) {
-		o.OnRemove, o.BehindMs = s.noteRemoval, s.dir.State().Live.TimeMs
-	} else if len(missed) > 0 {
-		o.BehindMs = missed[len(missed)-1].TimeMs
+		o.OnRemove = s.noteRemoval
 	}
+	o.Undone = s.history.Undone(p)
 	o.Pushed, err = s.pushedMeanwhile(ctx, p, o.Undone)
 	return o, err
 }

@@ -304,7 +304,6 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 		e.opts.Progress("removing " + c.Path)
 	}
 	draft.record.Erased = e.path
-	draft.record.Kept = slices.DeleteFunc(draft.record.Kept, func(name string) bool { return plan.Within(name, e.path) })
 	draft.Unchanged = e.isPublished(draft.snap)
 	result, err := e.Publish(ctx, draft, e.opts)
 	if errors.As(err, new(rejectedError)) && !draft.Unchanged {
@@ -330,18 +329,21 @@ func (e *erasure) removeFromHosts(ctx context.Context, pushes plan.History) erro
 	if err := e.put(ctx, e.addr.erasureKey(e.path), result.Push.Erasure().Encode(), &client.PutOptions{Durable: true, HideSiblings: true}); err != nil {
 		return err
 	}
-	return e.printWarnings(ctx, result.Applied)
+	e.printWarnings(ctx, result.Applied)
+	return nil
 }
 
 // printWarnings prints the warnings of some hosts, which may name a copy that the erasure must not delete.
-func (e *erasure) printWarnings(ctx context.Context, hosts []string) error {
+func (e *erasure) printWarnings(ctx context.Context, hosts []string) {
 	snap, err := e.Snapshot(ctx)
+	if err != nil {
+		e.opts.Progress("warning: cannot read the warnings of the hosts; see 'meshkv files status': " + err.Error())
+	}
 	for _, h := range snap.Hosts {
 		if h.Warning != "" && slices.Contains(hosts, h.Name) {
 			e.opts.Progress("warning from " + h.Name + ": " + h.Warning)
 		}
 	}
-	return err
 }
 
 // isPublished reports whether the newest push has already erased the path, and no host needs another attempt.

@@ -21,8 +21,8 @@ func (s *syncer) omissions(p plan.Push) livedir.Omissions {
 }
 
 func (s *syncer) noteErasedOriginal(name string) {
-	s.Logger.Warn("this host's own version of an erased file has the erased contents; it stays, and so does its copy in the state directory", "file", name)
-	s.discarded = truncate("the host had the erased contents of " + name + " before sync adopted that file, so they stay; delete the file, and its copy under " + filepath.Join(s.dir.Location(), "originals"))
+	s.Logger.Warn("the erasure spares the version of a file that this host had before sync adopted it", "file", name)
+	s.discarded = truncate("the erasure spares the " + name + " that the host had before sync adopted it; if that has the secret too, delete it, and its copy under " + filepath.Join(s.dir.Location(), "originals"))
 }
 
 // refreshErasures sets s.erasures. s.history must be current.
@@ -58,7 +58,7 @@ func (s *syncer) advanceErasure(ctx context.Context, e plan.Erasure) (err error)
 	}
 	err = errors.Join(err, s.dir.Erase(e.Path, func(id string) bool {
 		p, known := s.history.Find(id)
-		mayReturn := s.Disk.Copy && !finished && id == state.Live.ID // see livedir.Omissions.BehindMs
+		mayReturn := s.Disk.Copy && !finished && id == state.Live.ID // see forgetEdits
 		return known && p.TimeMs > e.TimeMs || mayReturn
 	}))
 	if err != nil || !finished {

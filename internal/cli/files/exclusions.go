@@ -101,14 +101,11 @@ func (s *syncer) keptUpTo(ctx context.Context, p plan.Push, index plan.Index) ([
 	return append(notIn(kept, index), p.Kept...), err
 }
 
-// releasedUpTo returns the files that the pushes between the live one and p have handed over to the hosts, even
-// if they were erased afterwards.
-func (s *syncer) releasedUpTo(ctx context.Context, p plan.Push) ([]string, error) {
-	missed := s.missed(p)
-	for i := range missed {
-		missed[i].Erased = ""
-	}
-	return keptBy(ctx, s.conn.Store, missed)
+// forgetEdits keeps the edits that sync has undone from returning, unless an exclusion is still to be applied.
+func (s *syncer) forgetEdits() error {
+	current, _ := s.history.Current()
+	pending := current.ID != s.dir.State().Live.ID
+	return s.dir.ForgetEdits(func(name string) bool { return pending && current.Leaves(name) })
 }
 
 // missedPrunedPush reports whether a push between the live one and p is gone. If version 0.5 has pushed since, nothing
@@ -130,15 +127,13 @@ func (s *syncer) noteRemoval(name, savedAs string) {
 }
 
 // keptBy returns the files that some of the pushes, newest first, have handed over to the hosts, and that no later
-// one contains or erases. The newest record lacks those if its pusher runs version 0.5, or has not seen the others.
+// one contains. The newest record lacks those if its pusher runs version 0.5, or has not seen the others.
 func keptBy(ctx context.Context, s *Store, pushes []plan.Push) (kept []string, _ error) {
 	for _, p := range slices.Backward(pushes) {
 		if p.State != plan.Complete {
 			continue
 		}
-		kept = slices.DeleteFunc(kept, func(name string) bool {
-			return slices.Contains(p.Kept, name) || p.Erased != "" && plan.Within(name, p.Erased)
-		})
+		kept = slices.DeleteFunc(kept, func(name string) bool { return slices.Contains(p.Kept, name) })
 		if len(kept) > 0 {
 			chunks := make(plan.Chunks)
 			if err := s.fetch(ctx, chunks, p.Index); err != nil && !errors.Is(err, errMissingChunk) {

@@ -138,6 +138,9 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	if !time.Now().Before(s.repairAt) {
 		s.repair(ctx)
 	}
+	if s.informed {
+		s.note("update the ledger", s.forgetEdits())
+	}
 	s.report(ctx)
 	return s.pause()
 }

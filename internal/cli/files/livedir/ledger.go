@@ -37,8 +37,8 @@ type ledger struct {
 	Adopted  bool      `json:"adopted,omitempty"` // a push has replaced a file of the host
 	// Takeovers has, oldest first, what the host had at a path whenever a push took it over, until a switch restores that.
 	Takeovers map[string][]takeover `json:"takeovers"`
-	// Edits has the last edit that sync has undone at a path.
-	Edits map[string]takeover `json:"edits"`
+	// Edits has the last edit that sync has undone at a path, until sync knows that the path is not excluded.
+	Edits manifest `json:"edits"`
 	// Limits has the most that a push may grant at each path that the host has made private.
 	Limits map[string]fs.FileMode `json:"limits"`
 	// Removed has the last attributes of the files and directories that a push has removed, in case they return.
@@ -64,7 +64,7 @@ func newLedger() ledger {
 	return ledger{
 		Format: ledgerFormat, Temp: plan.StateDir + "-" + rand.Text(),
 		Owned: make(map[string][]string), HostDirs: make(map[string]fs.FileMode), Limits: make(map[string]fs.FileMode),
-		Takeovers: make(map[string][]takeover), Edits: make(map[string]takeover),
+		Takeovers: make(map[string][]takeover), Edits: make(manifest),
 		Removed: make(manifest), Left: make(map[string][]string),
 		Versions: []version{{Index: versionOf(plan.Index{}), Displaced: make(manifest)}},
 	}

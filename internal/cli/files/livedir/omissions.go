@@ -15,11 +15,6 @@ type Omissions struct {
 	Excluded plan.Excludes
 	// Kept has the files of earlier exclusions, which the host may have missed.
 	Kept []string
-	// Released has the files of missed exclusions that were erased afterwards. They stay if the host has changed them.
-	Released []string
-	// BehindMs is the time from which the directory has lacked a push. An edit that sync has undone since
-	// then returns if its file is excluded.
-	BehindMs int64
 	// Erased paths lose their pushed contents even if they are excluded, and get the host's originals back.
 	Erased []string
 	// Undone covers the pushes that rollbacks have undone. The host gets back what they have replaced.
@@ -28,7 +23,7 @@ type Omissions struct {
 	Pushed map[string]int64
 	// OnRemove is set if Kept may be incomplete. The switch then saves each file that it removes, and calls OnRemove.
 	OnRemove func(name, savedAs string)
-	// OnErasedOriginal, if set, is called if the original of an erased path has the pushed contents.
+	// OnErasedOriginal, if set, is called for each erased path that gets an original back.
 	OnErasedOriginal func(name string)
 }
 
@@ -60,7 +55,7 @@ func (t *transition) excludes(name string) bool {
 // releases reports whether an exclusion hands a pushed file over to the host, even if it is erased too.
 func (t *transition) releases(name string) bool {
 	o := t.ownOmissions()
-	excluded := o.Excluded.Match(name) || slices.Contains(o.Kept, name) || slices.Contains(o.Released, name)
+	excluded := o.Excluded.Match(name) || slices.Contains(o.Kept, name)
 	return excluded && t.ledger.owns(name) && t.pushed[name].Kind == absent
 }
 
@@ -74,19 +69,18 @@ func (t *transition) keepsEdit(name string) bool {
 func (t *transition) returningEdits() manifest {
 	edits := make(manifest)
 	for name, edit := range t.ledger.Edits {
-		if t.releases(name) && edit.TimeMs >= t.ownOmissions().BehindMs {
-			edits[name] = edit.Entry
+		if t.releases(name) {
+			edits[name] = edit
 		}
 	}
 	return edits
 }
 
-// reportErasedOriginals finds the hosts that had the secret already, such as a clone of another host.
+// reportErasedOriginals lets the user check the originals, which have the secret too on a clone of another host.
 func (t *transition) reportErasedOriginals() {
 	report := t.ownOmissions().OnErasedOriginal
 	for name, original := range t.ledger.Versions[0].Displaced {
-		wasPushed := slices.Contains(t.ledger.Owned[name], original.fingerprint())
-		if report != nil && original.Kind == regular && wasPushed && t.erases(name) {
+		if report != nil && original.Kind == regular && t.erases(name) {
 			report(name)
 		}
 	}
@@ -136,9 +130,20 @@ func (t *transition) recordLeftovers() {
 	}
 }
 
-// forgetEdits drops the edits that cannot return anymore.
-func (t *transition) forgetEdits() {
-	maps.DeleteFunc(t.ledger.Edits, func(_ string, edit takeover) bool { return edit.TimeMs < t.ownOmissions().BehindMs })
+// ForgetEdits makes it final that sync has undone the edits of files, except for the paths that may be excluded.
+func (d *Dir) ForgetEdits(excluded func(name string) bool) error {
+	c, ok := d.layout.(*copies)
+	if !ok || len(c.ledger.Edits) == 0 {
+		return nil
+	}
+	maps.DeleteFunc(c.ledger.Edits, func(name string, _ entry) bool { return !excluded(name) })
+	return c.saveLedger()
+}
+
+// revertsExclusion reports whether the switch takes back a path that the last one has handed over to the host.
+func (t *transition) revertsExclusion(name string) bool {
+	_, wasLeft := t.ledger.Left[name]
+	return wasLeft && t.id == t.ledger.Previous && t.id != "" && t.pushed[name].isLeaf()
 }
 
 // forgetErased keeps a rollback from changing the erased paths that belong to the host again.

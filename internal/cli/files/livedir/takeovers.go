@@ -2,7 +2,7 @@ package livedir
 
 import "slices"
 
-// A takeover is an entry of the host, and the time of the push or repair that has replaced it.
+// A takeover is an entry of the host, and the time of the push that has replaced it.
 type takeover struct {
 	TimeMs int64 `json:"time_ms"`
 	Entry  entry `json:"entry"`
@@ -41,15 +41,15 @@ func (t *transition) undoneTakeovers() manifest {
 	o, exact, entries := t.ownOmissions(), t.ledger.held(t.version).Displaced, make(manifest)
 	for name, all := range t.ledger.Takeovers {
 		first := t.firstUndone(name)
-		staysExcluded := slices.Contains(o.Kept, name) && !t.handsBack(name)
+		staysExcluded := slices.Contains(o.Kept, name) && !t.handsBack(name) || o.Excluded.Match(name) && !t.ledger.owns(name)
 		if first < 0 || o.Pushed[name] != 0 || staysExcluded || t.erases(name) {
 			continue
 		}
-		e, known := exact[name]
+		e := exact[name]
 		if exact == nil { // the directory has never held these files
-			e, known = all[first].Entry, true
+			e = all[first].Entry
 		}
-		if known {
+		if e.Kind != absent {
 			entries[name] = e
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
@@ -207,7 +206,6 @@ func (t *transition) run() error {
 	t.recordLeftovers()
 	t.ledger.settle(t.id, t.version, t.pushed)
 	t.settleTakeovers()
-	t.forgetEdits()
 	t.forgetErased()
 	return t.saveLedger()
 }
@@ -239,8 +237,12 @@ func (t *transition) claim(name string) error {
 		}
 		t.takeOver(name, found)
 		t.ledger.displaceLeftover(name, found)
+	case !owned && found.isLeaf() && t.revertsExclusion(name):
+		if err := t.saveEdit(name, found); err != nil {
+			return err
+		}
 	case !owned && found.isLeaf():
-		found.Source = path.Join(originalsPath, cmp.Or(t.id, "none"), name)
+		found.Source = t.originalPath(name, found)
 		if err := t.save(t.dir, name, found, found.Source); err != nil {
 			return err
 		}
@@ -251,13 +253,9 @@ func (t *transition) claim(name string) error {
 		t.takeOver(name, found)
 		t.ledger.displace(name, found)
 	case found.isLeaf() && !same && !slices.Contains(t.ledger.Owned[name], found.fingerprint()):
-		saved := path.Join(editedPath, cmp.Or(t.current(), "none"), name)
-		if err := t.save(t.dir, name, found, saved); err != nil {
+		if err := t.saveEdit(name, found); err != nil {
 			return err
 		}
-		found.Source = saved
-		t.ledger.Edits[name] = takeover{time.Now().UnixMilli(), found}
-		t.discarded(name, saved)
 	case found.isLeaf() && !same && t.mayExclude(name):
 		saved := path.Join(editedPath, cmp.Or(t.current(), "none")+"-removed", name) // beside any saved edit
 		if err := t.save(t.dir, name, found, saved); err != nil {
@@ -271,6 +269,26 @@ func (t *transition) claim(name string) error {
 	t.ledger.own(name, found)
 	t.ledger.own(name, want)
 	return nil
+}
+
+// saveEdit saves the host's version of a pushed file.
+func (t *transition) saveEdit(name string, found entry) error {
+	found.Source = path.Join(editedPath, cmp.Or(t.current(), "none"), name)
+	if err := t.save(t.dir, name, found, found.Source); err != nil {
+		return err
+	}
+	t.ledger.Edits[name] = found
+	t.discarded(name, found.Source)
+	return nil
+}
+
+// originalPath returns where to save a file of the host. A return to a push must not overwrite what that push has saved.
+func (t *transition) originalPath(name string, found entry) string {
+	dir := cmp.Or(t.id, "none")
+	if saved := inspect(t.root, path.Join(originalsPath, dir, name)); saved.isLeaf() && saved.fingerprint() != found.fingerprint() {
+		dir = fmt.Sprintf("%s-%.12s", dir, plan.Sum([]byte(found.fingerprint())))
+	}
+	return path.Join(originalsPath, dir, name)
 }
 
 // makeWay removes an entry if its path, or one above it, changes between a file and a directory.

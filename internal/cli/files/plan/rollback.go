@@ -36,7 +36,7 @@ func (h History) LastWith(contents string) (Push, bool) {
 // to the last rollback, because a pusher may run version 0.5, or may not have seen that rollback.
 func (h History) Undone(p Push) (spans Spans) {
 	for _, q := range Merge(h.UpTo(p), []Push{p}) {
-		if q.State != Complete && q.ID != p.ID {
+		if q.State != Complete && q.ID != p.ID || spans.Cover(q.TimeMs) {
 			continue
 		}
 		spans = append(spans, q.Undone...)
