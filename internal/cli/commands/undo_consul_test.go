@@ -307,17 +307,26 @@ func TestAdviceForMovedPrefixKeepsSelection(t *testing.T) {
 
 // A Consul client deletes a key that a native delete has already removed, and thereby only its flags.
 func TestUndoRestoresFlagsThatWereRemovedAfterTheirKey(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		b := newConsulBed(t, bed, "host-1")
-		b.write("app/db/a=1:1 app/db/b=1:2")
-		b.move(true)
-		since := b.now()
-		b.run("del --prefix config/db/ --yes")
-		until := b.now()
-		b.write("app/db/a")
-		b.run("undo config/db/ --since "+since+" --until "+until).expect(t, codeOK, "2 put")
-		b.want("app/db/a=1:1 app/db/b=1:2")
-	})
+	for _, scope := range []string{"config/db/", "config"} {
+		t.Run(scope, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/db/a=1:1 app/db/b=1:2 app/é=1:3")
+				b.move(true)
+				since := b.now()
+				b.run("del --prefix config/db/ --yes")
+				b.write("app/é=2:4")
+				until := b.now()
+				b.write("app/db/a")
+				b.run("undo "+scope+" --since "+since+" --until "+until).expect(t, codeOK, " put, 0 deleted, 0 equal, 0 skipped")
+				if scope == "config" {
+					b.want("app/db/a=1:1 app/db/b=1:2 app/é=1:3")
+				} else {
+					b.want("app/db/a=1:1 app/db/b=1:2 app/é=2:4")
+				}
+			})
+		})
+	}
 }
 
 func TestUndoOfConsulPrefixKeepsNativeKeys(t *testing.T) {

@@ -134,7 +134,7 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 	changedOnly := !u.request.Rollback || writes && u.request.Write.Deletes // a key expires without a change
 	err := u.eachKey(ctx, changedOnly, func(t *undolog.Timeline) (bool, error) {
 		next := cursor{Key: t.Key}
-		if writes && len(u.keys) == pageWrites {
+		if writes && len(u.keys) == pageWrites || u.endsPageBefore(t.Key) {
 			u.continueAt(next)
 			return false, nil
 		}

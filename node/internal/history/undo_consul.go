@@ -22,8 +22,12 @@ type consulUndo struct {
 	scan   *consulScan // nil if the keyspace has never served a prefix
 	spared bool        // the undo leaves a selected change of the current key alone
 	// fields maps the fields of consulmount.FlagsKey to the keys of the page whose flags are reverted.
-	// It is nil if there are no flags to revert, or if the undo covers that map like any other key.
+	// It is nil if there are no flags to revert.
 	fields map[string]flaggedKey
+	// coversFlags means that the undo plans that map like any other key. fields then serves only for the
+	// orphans that this plan would miss; see splitOrphans.
+	coversFlags bool
+	planned     bool // planFlags has added a write
 }
 
 // A flaggedKey is a key with a selected change, which is reverted or has not changed the value.
@@ -45,8 +49,9 @@ func (u *undoer) openConsul(ctx context.Context) error {
 	if err != nil || mount.State == "" && len(u.source.Cells(consulmount.CopiesKey)) == 0 {
 		return err
 	}
-	coversFlags := strings.HasPrefix(consulmount.FlagsKey, u.call.Key) && !u.request.OneKey || u.call.Key == consulmount.FlagsKey
-	if !coversFlags && !u.request.Write.Deletes { // the second pass sees the deleted keys again
+	u.consul.coversFlags = strings.HasPrefix(consulmount.FlagsKey, u.call.Key) && !u.request.OneKey || u.call.Key == consulmount.FlagsKey
+	revertsAllFlags := u.consul.coversFlags && u.request.Rollback
+	if !revertsAllFlags && !u.request.Write.Deletes { // the second pass sees the deleted keys again
 		u.consul.fields = make(map[string]flaggedKey)
 	}
 	if u.consul.scan, err = u.scanConsul(ctx, mount); err != nil {
@@ -109,7 +114,9 @@ func (c *consulUndo) note(k *plannedKey, steps *stepNotes) {
 		if k.Action == undo.Put && !k.Exists {
 			flagged.deletedMs = steps.selectedMs
 		}
-		c.fields[consulmount.Field(k.Key)] = flagged
+		if !c.coversFlags || flagged.deletedMs != 0 {
+			c.fields[consulmount.Field(k.Key)] = flagged
+		}
 	}
 	if c.spared && k.Skipped == "" && !isInternal(k.Key) {
 		k.Skipped = managed.Moved
@@ -125,6 +132,9 @@ func (u *undoer) planFlags(ctx context.Context) error {
 	}
 	if err := u.scanFlags(ctx); err != nil {
 		return err
+	}
+	if u.consul.coversFlags {
+		maps.DeleteFunc(u.consul.fields, func(field string, k flaggedKey) bool { return !u.lostFlagsLater(field, k) })
 	}
 	live, steps := u.consul.scan.takeFlags(maps.Keys(u.consul.fields))
 	if len(steps) == 0 {
@@ -144,9 +154,26 @@ func (u *undoer) planFlags(ctx context.Context) error {
 		}
 	}, u.Now.UnixMilli())
 	if k.Action != "" {
-		u.keys = slices.Insert(u.keys, 0, k)
+		u.keys, u.consul.planned = slices.Insert(u.keys, 0, k), true
 	}
 	return nil
+}
+
+// lostFlagsLater reports whether a change that is not selected has removed the flags of a deleted key.
+func (u *undoer) lostFlagsLater(field string, k flaggedKey) bool {
+	flags := u.consul.scan.flags[field]
+	return flags != nil && slices.ContainsFunc(flags.changes, func(c flagsChange) bool {
+		return c.removed != nil && c.step.AtMs >= k.deletedMs && u.keeps(c.step)
+	})
+}
+
+// endsPageBefore reports whether key must start a new page, so that no page writes the map of flags twice.
+func (u *undoer) endsPageBefore(key string) bool {
+	if !u.consul.coversFlags || u.consul.fields == nil {
+		return false
+	}
+	followsFlags := len(u.keys) > 0 && u.keys[len(u.keys)-1].Key == consulmount.FlagsKey
+	return followsFlags || key == consulmount.FlagsKey && len(u.consul.fields) > 0
 }
 
 // splitOrphans separates the flags that s has removed after their key was deleted from its other removed
@@ -172,7 +199,7 @@ func (c *consulUndo) keyOf(cell *crdt.Cell) (k flaggedKey, ok bool) {
 // listFlags takes the write of planFlags out of u.keys again. In its place, it lists the keys of
 // which only the flags change.
 func (u *undoer) listFlags() {
-	if len(u.consul.fields) == 0 || len(u.keys) == 0 || u.keys[0].Key != consulmount.FlagsKey {
+	if !u.consul.planned || len(u.keys) == 0 {
 		return
 	}
 	flags := u.keys[0]
