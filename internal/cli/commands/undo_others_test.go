@@ -35,6 +35,23 @@ func TestUndoMergesLaterAdds(t *testing.T) {
 	})
 }
 
+func TestRepeatedMergeAcrossRemoval(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("counter add ks/n 10")
+		undo := "undo ks --merge --since " + pause()
+		s.do("counter add ks/n 500", "keyspace rm ks --yes", "keyspace restore ks")
+		pause()
+		s.do(undo, "counter add ks/n 3")
+		undo += " --until " + pause() // the period now includes the first undo
+		for range 2 {
+			s.do(undo)
+			s.expect("counter get ks/n", codeOK, "^10\n$")
+			pause()
+		}
+	})
+}
+
 func TestSameUndoOnBothSidesOfPartition(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 2})

@@ -25,6 +25,9 @@ type merger struct {
 	expireMs int64 // the time of the oldest unselected change of the deadline so far, or 0
 	stopped  bool
 	earlier  bool // a selected change precedes the stop
+	// A selected undo may have reverted the changes before a removal, at which the merge stops.
+	// Reverting only that undo would bring them back.
+	selectsUndo, crossesRemoval bool
 
 	// As of the mistakes so far, goal has the adds that stay, those that go, and those that were removed.
 	goal   reversal.Goal
@@ -83,8 +86,10 @@ func (m *merger) back(ch change, s *state) {
 	m.stopped = m.stopped || next == roleNone || ch.former
 	if m.stopped {
 		m.earlier = m.earlier || next == roleMistake
+		m.crossesRemoval = m.crossesRemoval || next == roleMistake && ch.former
 		return
 	}
+	m.selectsUndo = m.selectsUndo || next == roleMistake && ch.byUndo
 	m.role, m.oldestMs = next, ch.atMs
 	if next == roleMistake {
 		m.noteDeleted(ch)
@@ -192,6 +197,9 @@ func (m *merger) offer(p Plan, s *state, nowMs int64) Plan {
 		m.endSpan(s)
 	}
 	if m.result == nil || m.result.before.Kind == 0 && !m.result.added || p.Skipped == "" && m.result.unexplained {
+		return p
+	}
+	if m.selectsUndo && m.crossesRemoval {
 		return p
 	}
 	merged := m.plan(p.Have, nowMs)
