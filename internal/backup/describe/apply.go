@@ -104,6 +104,10 @@ func (d *Description) applySettings(ctx context.Context, t *bulk.Target, policy 
 	if d.Settings.History == "" { // never turn on a history that an operator has turned off
 		change.History = nil
 	}
+	if change.History != nil && erasesHistory(t, t.Settings, d.Settings) {
+		warnKeepsHistory(t, d.Settings.History, reasonErases)
+		change.History = nil
+	}
 	if change.Empty() {
 		return nil
 	}
@@ -121,21 +125,29 @@ func (d *Description) applyHistory(ctx context.Context, t *bulk.Target, policy P
 	if err != nil || have == want || policy == IfUnset && have.History != "" {
 		return err
 	}
-	warn := func(reason string) {
-		t.Conn.Notef("warning: %s keeps its history period, because %s; to set the saved one, run 'meshkv keyspace set %[1]s --history %[3]s'",
-			t.Name(), reason, display.ShellQuote(d.History))
-	}
-	shortens := have.History != "" && want.HistoryRetention() < have.HistoryRetention()
-	if !t.Absent && (shortens || want.HistoryRetention() == 0) {
-		warn("the saved one would erase past values")
+	if erasesHistory(t, have, want) {
+		warnKeepsHistory(t, d.History, reasonErases)
 		return nil
 	}
 	err = t.ChangeSettings(ctx, &client.SettingsChange{History: &d.History})
 	if errors.Is(err, client.ErrDenied) {
-		warn("changing it requires admin permission")
+		warnKeepsHistory(t, d.History, "changing it requires admin permission")
 		return nil
 	}
 	return err
+}
+
+const reasonErases = "the saved one would erase past values"
+
+// erasesHistory reports whether the wanted history period would erase past values of t, such as those that a restore has just replaced.
+func erasesHistory(t *bulk.Target, have, want client.KeyspaceSettings) bool {
+	shortens := have.History != "" && want.HistoryRetention() < have.HistoryRetention()
+	return !t.Absent && (shortens || want.HistoryRetention() == 0 && have.HistoryRetention() > 0)
+}
+
+func warnKeepsHistory(t *bulk.Target, saved, reason string) {
+	t.Conn.Notef("warning: %s keeps its history period, because %s; to set the saved one, run 'meshkv keyspace set %[1]s --history %[3]s'",
+		t.Name(), reason, display.ShellQuote(saved))
 }
 
 // difference returns the change that turns have into want. It matches the fields of the two types
