@@ -65,7 +65,8 @@ type BridgeHost interface {
 // Bridge returns the node's bridge.
 func (c *Catalog) Bridge() Bridge { return Bridge{c} }
 
-// Publish replaces the bridged instances and, unless nodeChecks is nil, the bridged checks of the node.
+// Publish replaces the bridged instances, and the bridged checks of the node. A nil nodeChecks means that those
+// are unknown: maintenance then stays, but a failure ends, because nothing would ever report the recovery.
 // It writes only what has changed, and retains its arguments. The error lists the instances that it has skipped.
 func (b Bridge) Publish(instances []BridgedService, nodeChecks []client.CheckResult) error {
 	r := b.c.registry
@@ -81,6 +82,8 @@ func (b Bridge) Publish(instances []BridgedService, nodeChecks []client.CheckRes
 	}
 	if nodeChecks != nil { // first, so that no instance of a drained host appears healthy
 		r.setBridgedChecks(publishable(nodeChecks, r.bridgedChecks))
+	} else { // last, when the instances that have those checks in Consul are outdated
+		defer r.dropFailedBridgedChecks()
 	}
 	clear(r.shadowed)
 	var errs []error
@@ -174,6 +177,13 @@ func (r *registry) setBridgedChecks(checks []client.CheckResult) {
 		r.bridgedChecks = checks
 		r.publishOwnRecord()
 	}
+}
+
+// dropFailedBridgedChecks keeps only the bridged checks of the node that pass, or stand for maintenance. The caller holds r.mu.
+func (r *registry) dropFailedBridgedChecks() {
+	r.setBridgedChecks(filter(r.bridgedChecks, func(c *client.CheckResult) bool {
+		return c.Status == client.CheckPassing || c.Type == client.CheckTypeMaintenance
+	}))
 }
 
 // inheritBridgedChecks takes the bridged checks of the node over from its previous run. They end

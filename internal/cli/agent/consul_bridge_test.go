@@ -195,7 +195,26 @@ func TestBridgeReportsOtherDNSSettings(t *testing.T) {
 	})
 }
 
-// A check of the node that has moved to meshkv replaces Consul's, whose last result stays while Consul is down.
+func TestOnlyMaintenanceOfNodeOutlastsConsul(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault func(*fakeconsul.Agent)
+		want  []string
+	}{
+		"check":       {func(a *fakeconsul.Agent) { a.SetNodeCheck("disk", client.CheckCritical) }, []string{"own=critical web-1=critical", "own=passing web-1=critical"}},
+		"maintenance": {func(a *fakeconsul.Agent) { a.SetMaintenance("", true) }, []string{"own=critical web-1=critical"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runBridged(t, false, func(t *testing.T, h *bridgedHost) {
+				h.must(h.catalog().Register(t.Context(), client.Service{Name: "own"}, nil))
+				c.fault(h.consul)
+				nodetest.Settle(5 * time.Second)
+				h.consul.Close()
+				h.expect(time.Minute, c.want...)
+			})
+		})
+	}
+}
+
 func TestOwnNodeCheckReplacesBridgedOne(t *testing.T) {
 	runBridged(t, false, func(t *testing.T, h *bridgedHost) {
 		h.consul.SetNodeCheck("disk", client.CheckCritical)

@@ -36,7 +36,10 @@ type Difference struct {
 
 // An Entry is an instance in Consul's catalog.
 type Entry struct {
-	Node    struct{ Node, Address string }
+	Node struct {
+		Node, Address string
+		Meta          map[string]string
+	}
 	Service consulclient.Service
 	Checks  []consulclient.Check
 }
@@ -101,6 +104,7 @@ type comparison struct {
 	index      map[instanceID]int
 	matched    map[int]bool
 	twins      []string // the instances that are registered in both systems
+	overridden []string // the bridged instances whose tags may differ from those in their registration
 }
 
 // Services compares Consul's catalog with all instances and nodes of meshkv.
@@ -108,6 +112,7 @@ func Services(consul Catalog, meshkv client.ServiceResult) Report {
 	c := comparison{consulName: map[string]string{}, hasBridge: map[string]bool{}, index: map[instanceID]int{}, matched: map[int]bool{}}
 	c.Differences, c.Notes, c.followers = []Difference{}, []string{}, map[string][]string{}
 	c.addNodes(meshkv.Nodes)
+	c.compareNodes(consul.Entries, meshkv.Nodes)
 	for _, in := range meshkv.Instances {
 		if !strings.EqualFold(in.Service.Name, "consul") {
 			c.index[instanceID{c.consulName[in.Node.Name], strings.ToLower(in.Service.Name), in.Service.ID}] = len(c.instances)
@@ -124,6 +129,9 @@ func Services(consul Catalog, meshkv client.ServiceResult) Report {
 	}
 	if len(c.twins) > 0 {
 		c.Notes = append(c.Notes, "both systems have a registration, to drain or remove separately, for "+list(c.twins))
+	}
+	if len(c.overridden) > 0 {
+		c.Notes = append(c.Notes, "with enable_tag_override, a changed tag reaches meshkv only when Consul's agent syncs, and a move brings back the registered tags of "+list(c.overridden))
 	}
 	var unseen []string
 	for _, m := range consul.Members {
@@ -182,6 +190,33 @@ func (c *comparison) addNodes(nodes []client.ServiceNode) {
 	}
 }
 
+// compareNodes notes the addresses and the metadata in which nodes differ from their Consul nodes.
+func (c *comparison) compareNodes(entries []Entry, nodes []client.ServiceNode) {
+	onNode := make(map[string]*Entry)
+	for i := range entries {
+		onNode[entries[i].Node.Node] = &entries[i]
+	}
+	for _, n := range nodes {
+		e := onNode[c.consulName[n.Name]]
+		if e == nil {
+			continue
+		}
+		if !strings.EqualFold(e.Node.Address, n.Address) {
+			c.Notes = append(c.Notes, fmt.Sprintf("the node %s has the address %s in Consul, but %s in meshkv, which its services without an address get when they move; set --advertise, or give them one",
+				n.Name, e.Node.Address, n.Address))
+		}
+		var keys []string
+		for key, value := range e.Node.Meta {
+			if n.Meta[key] != value && !strings.HasPrefix(key, "consul-") { // Consul sets those itself
+				keys = append(keys, key)
+			}
+		}
+		if len(keys) > 0 {
+			c.Notes = append(c.Notes, fmt.Sprintf("the node %s differs from Consul's in the metadata %s; set --node-meta", n.Name, list(keys)))
+		}
+	}
+}
+
 // match finds e in meshkv, and returns how it differs there, or "".
 func (c *comparison) match(e *Entry) (reason string) {
 	id := instanceID{e.Node.Node, strings.ToLower(e.Service.Service), e.Service.ID}
@@ -200,6 +235,9 @@ func (c *comparison) match(e *Entry) (reason string) {
 		c.matched[i] = true
 		c.Instances++
 		in := &c.instances[i]
+		if consulbridge.IsBridged(in) && in.Service.EnableTagOverride {
+			c.overridden = append(c.overridden, in.Service.ID+" on "+in.Node.Name)
+		}
 		if consulbridge.IsBridged(in) || consulbridge.IsCopy(&e.Service) {
 			return differenceOf(e, in)
 		}

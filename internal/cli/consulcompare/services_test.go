@@ -59,6 +59,20 @@ func TestServices(t *testing.T) {
 	}
 }
 
+func TestNotesOnWhatAMoveWouldChange(t *testing.T) {
+	e := Entry{Service: consulclient.Service{ID: "db", Service: "db"}, Checks: []consulclient.Check{{CheckID: "serfHealth"}}}
+	e.Node.Node, e.Node.Address, e.Node.Meta = "a", "10.0.0.5", map[string]string{"rack": "r1", "os": "linux", "consul-version": "1.20"}
+	n := client.ServiceNode{Name: "a", Address: "10.0.0.1", Meta: map[string]string{"os": "linux"}, Checks: []client.CheckResult{{ID: consulbridge.NodeCheck, Notes: "a"}}}
+	in := client.ServiceInstance{Service: client.Service{Name: "db", ID: "db", Address: "10.0.0.5", EnableTagOverride: true}, Node: n, Status: client.CheckPassing}
+	in.Checks = []client.CheckResult{{ID: services.BridgeCheck + "db"}}
+	got := Services(Catalog{Entries: []Entry{e}}, client.ServiceResult{Nodes: []client.ServiceNode{n}, Instances: []client.ServiceInstance{in}})
+	for _, want := range []string{"10.0.0.5 in Consul, but 10.0.0.1", "the metadata rack;", "registered tags of db on a"} {
+		if len(got.Differences) > 0 || !strings.Contains(fmt.Sprint(got.Notes), want) {
+			t.Errorf("got %+v, want only a note with %q", got, want)
+		}
+	}
+}
+
 func TestTwoBridgesAtOneConsulAgent(t *testing.T) {
 	e := Entry{Service: consulclient.Service{ID: "web", Service: "web", Address: "10.0.0.1"}, Checks: []consulclient.Check{{CheckID: "serfHealth"}}}
 	e.Node.Node = "a"

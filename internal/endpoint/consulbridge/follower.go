@@ -100,7 +100,7 @@ func (f *Follower) Step(ctx context.Context) {
 		for i := range instances {
 			instances[i].Outdated = cause
 		}
-		nodeChecks = nil // they stay, so that a drained host stays drained
+		nodeChecks = nil
 	} else {
 		f.bridge.Report("read", "", "")
 		nodeChecks = append(nodeChecks, client.CheckResult{ID: NodeCheck, Name: "Consul bridge", Notes: f.agent.Config.NodeName, Status: client.CheckPassing})
