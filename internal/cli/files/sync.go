@@ -94,6 +94,7 @@ func Sync(ctx context.Context, o SyncOptions) (err error) {
 		select {
 		case <-ctx.Done():
 		case <-s.changed:
+		case <-s.connectionLost():
 		case <-time.After(pause):
 		}
 	}
@@ -196,6 +197,14 @@ func (s *syncer) connect(ctx context.Context) (err error) {
 		s.disconnect()
 	}
 	return err
+}
+
+// connectionLost returns a channel that is closed when the connection must be replaced, as after a removal of the keyspace.
+func (s *syncer) connectionLost() <-chan struct{} {
+	if s.conn == nil || s.conn.pushes.Err() != nil { // a step may return before it replaces the connection
+		return nil
+	}
+	return s.conn.pushes.Done()
 }
 
 func (s *syncer) disconnect() {
