@@ -103,7 +103,8 @@ func (r *faultRun) checkDoctors() {
 func (r *faultRun) degradation(round *doctorRound, run *doctorRun) string {
 	for _, f := range round.faults {
 		// A disk that hangs shows only once a write has waited for several seconds.
-		degrades := slices.Contains(isolatingFaults, f.step.Kind) || f.step.Kind == hungDisk && f.step.Has(operator.Forever) ||
+		isolates := slices.Contains(isolatingFaults, f.step.Kind) && len(r.nodes) > 1 // no partition affects a single node
+		degrades := isolates || f.step.Kind == hungDisk && f.step.Has(operator.Forever) ||
 			f.step.Has(operator.Long) && slices.Contains([]string{hungDisk, lowDisk, fullDisk, memoryLimit, wrongClock}, f.step.Kind)
 		if !degrades || !run.ended.Before(round.until) {
 			continue

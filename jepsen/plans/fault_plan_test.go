@@ -31,6 +31,8 @@ var fixedPlans = map[string]string{
 	"a stage after hosts have left":        "open servers=1 agents=1 workloads=files fault/come-and-go push+staged",
 	"a new host after a rejected push":     "open servers=1 agents=1 workloads=files push+rejected grow+agent",
 	"a missed push before a rejected one":  "open servers=1 agents=1 workloads=files fault/cut+agent+overlap+long push+rejected",
+	"a stage after a restored keyspace":    "open servers=1 agents=1 workloads=files push remove/files push+staged",
+	"flags in an undo of all keys":         "open servers=2 agents=0 workloads=files,consul-prefix fault/loss-10 fault/seed-only backup mistake/consul-prefix push:3 undo/consul-prefix+whole",
 	"pushes across change-overs":           "open servers=1 agents=1 workloads=files push+change-over push+staged+unloadable+change-over",
 	"drain a host with a full disk":        "open servers=1 agents=1 workloads=dns drain+agent+restart",
 	"DNS on a full and a hung disk":        "open servers=1 agents=1 workloads=dns,keys,sets,batches fault/full-disk+agent+restart+long fault/hung-disk+agent+long",
