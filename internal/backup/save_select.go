@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -56,6 +57,8 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 		if len(unreachable) > 0 && (incomplete || len(only) == 0) {
 			c.Notef("unreachable members: %s. Keyspaces that only they replicate are left out", display.Printable(strings.Join(unreachable, ", ")))
 		}
+	} else if err := warnIfNotReady(ctx, c, "the backup may lack recent writes"); err != nil {
+		return nil, err
 	}
 	if i := missing(); i >= 0 {
 		return nil, fmt.Errorf("keyspace %s: %w", only[i], client.ErrNotFound)
@@ -65,6 +68,15 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 		all = slices.DeleteFunc(all, func(i client.KeyspaceInfo) bool { return !slices.Contains(only, i.Name) })
 	}
 	return all, nil
+}
+
+// warnIfNotReady prints the consequence if the node may not have caught up with the cluster.
+func warnIfNotReady(ctx context.Context, c *bulk.Conn, consequence string) error {
+	st, err := c.Status(ctx)
+	if err == nil && !st.Ready {
+		c.Notef("warning: the node is not ready, so %s: %s", consequence, display.Printable(strings.Join(st.NotReady, ", ")))
+	}
+	return err
 }
 
 // A subscription is a member's entry in the _members keyspace. It lists the keyspaces

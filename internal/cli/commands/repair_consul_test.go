@@ -19,7 +19,6 @@ import (
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	strongprogram "github.com/meshkv/meshkv/internal/model/program"
-	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // A consulBed is an agent with a Consul endpoint. Its prefix app/ moves to the keyspace config.
@@ -361,23 +360,6 @@ func TestImportUnderConsulPrefixNeedsNoPermissionOnFlags(t *testing.T) {
 		admin.run("put source/flagged 3")
 		limited.run("import config/db/ "+writeFile(t, admin.run("export source").stdout)).expect(t, codeOK, "1 put", "without their Consul flags")
 		limited.run("get config/db/flagged").expect(t, codeOK, "3")
-	})
-}
-
-func TestRestoreKeepsHistoryOfEventualKeyspace(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		s, dir := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()
-		s.do("put ks/k saved")
-		for _, period := range []string{"0", "2h"} {
-			s.do("keyspace set ks --history "+period, "backup --keyspaces ks "+dir+"/"+period)
-		}
-		s.do("keyspace set ks --history 72h", "put ks/k past")
-		at := pause()
-		for _, period := range []string{"0", "2h"} {
-			s.expect("restore --wins backup "+dir+"/"+period, codeOK, "")
-			s.expect("get ks/k --at "+at, codeOK, "past")
-			s.expect("keyspace info ks", codeOK, "72h")
-		}
 	})
 }
 

@@ -395,3 +395,34 @@ func TestRestoreAtMember(t *testing.T) {
 		}
 	})
 }
+
+func TestRestoreKeepsHistoryOfEventualKeyspace(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s, dir := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()
+		s.do("put ks/k saved")
+		for _, period := range []string{"0", "2h"} {
+			s.do("keyspace set ks --history "+period, "backup --keyspaces ks "+dir+"/"+period)
+		}
+		s.do("keyspace set ks --history 72h", "put ks/k past")
+		at := pause()
+		for _, period := range []string{"0", "2h"} {
+			s.expect("restore --wins backup "+dir+"/"+period, codeOK, "")
+			s.expect("get ks/k --at "+at, codeOK, "past")
+			s.expect("keyspace info ks", codeOK, "72h")
+		}
+	})
+}
+
+func TestBackupAndRestoreWarnAtNodeThatIsNotReady(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, file := shell{bed, all[1]}, t.TempDir()+"/backup"
+		s.do("put ks/k 1")
+		nodetest.AwaitConverged(t, "ks", all...)
+		all[1].Stop()
+		all[0].Crash()
+		all[1].Start()
+		s.expect("backup --keyspaces ks "+file, codeOK, "not ready, so the backup may lack recent writes")
+		s.expect("restore --wins missing "+file, codeOK, "not ready, so the restore may hide newer values")
+	})
+}
