@@ -55,6 +55,9 @@ func MissingDockerChain(err error) string {
 	return ""
 }
 
-// Detail returns the text of err without the name of its class, for a message that names the class itself.
+// Detail returns the text of err without the class at its start, for a message that names the class itself.
 // Every released version sends class and detail as one text, so a peer's error has no field for the latter.
-func Detail(err error, class string) string { return strings.ReplaceAll(err.Error(), class+": ", "") }
+func Detail(err error, class string) string { return strings.TrimPrefix(err.Error(), class+": ") }
+
+// Without is like Detail, for an error that several layers may have wrapped in the same class.
+func Without(err error, class string) string { return strings.ReplaceAll(err.Error(), class+": ", "") }

@@ -52,7 +52,7 @@ func (c *conn) replyErr(err error) {
 	case errors.Is(err, client.ErrUnknownOutcome): // always plain ERR, so that clients do not retry automatically
 		// Several layers add this prefix as they wrap the error. Show it once.
 		class := client.ErrUnknownOutcome.Error()
-		c.out.fail("ERR", class+": "+oldmessage.Detail(err, class))
+		c.out.fail("ERR", class+": "+oldmessage.Without(err, class))
 		return
 	}
 	for _, known := range codes {
