@@ -2,6 +2,7 @@ package meshkv
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -48,6 +49,9 @@ func (s *Store) keep(key string, value []byte, ttl time.Duration, session client
 	s.keepers[key] = k
 	s.wg.Go(func() {
 		defer s.remove(k)
+		if former != nil {
+			<-former.done // so that a delete also waits for its last write
+		}
 		k.run(ctx, session, version)
 	})
 }
@@ -160,7 +164,7 @@ func (k *keeper) tryRestore(ctx context.Context, lost client.Version, maybeWritt
 		return nil, none, errReplaced
 	}
 	session, err := k.store.session(ctx, k.ttl)
-	if err != nil {
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return nil, none, err
 	}
 	opts.Session = session.ID()
