@@ -82,7 +82,7 @@ func (b Bridge) Publish(instances []BridgedService, nodeChecks []client.CheckRes
 	}
 	if nodeChecks != nil { // first, so that no instance of a drained host appears healthy
 		r.setBridgedChecks(publishable(nodeChecks, r.bridgedChecks))
-	} else { // last, when the instances that have those checks in Consul are outdated
+	} else if !time.Now().Before(r.graceEnds) { // until then, the instances of the previous run are not marked as outdated
 		defer r.dropFailedBridgedChecks()
 	}
 	clear(r.shadowed)

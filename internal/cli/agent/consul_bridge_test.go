@@ -215,6 +215,17 @@ func TestOnlyMaintenanceOfNodeOutlastsConsul(t *testing.T) {
 	}
 }
 
+func TestRestartWithoutConsulDoesNotPassInstances(t *testing.T) {
+	runBridged(t, false, func(t *testing.T, h *bridgedHost) {
+		h.consul.SetNodeCheck("disk", client.CheckCritical)
+		nodetest.Settle(5 * time.Second)
+		h.consul.Close()
+		h.stop()
+		h.start()
+		h.expect(time.Minute, "web-1=critical", "")
+	})
+}
+
 func TestOwnNodeCheckReplacesBridgedOne(t *testing.T) {
 	runBridged(t, false, func(t *testing.T, h *bridgedHost) {
 		h.consul.SetNodeCheck("disk", client.CheckCritical)
