@@ -198,8 +198,10 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	if len(occupied) > 0 && o.Wins == "" {
 		return errOccupied(strings.Join(occupied, ", "), &o.Names)
 	}
-	if err := warnIfNotReady(ctx, c, "the restore may hide newer values that only other nodes have"); err != nil {
-		return err
+	if len(all) > 0 {
+		if err := warnIfNotReady(ctx, c, "the restore may hide newer values that only other nodes have"); err != nil {
+			return err
+		}
 	}
 	// Two steps require admin permission: raising the revision counters (a new epoch), and
 	// restoring permissions and revocations. In a new cluster both steps are essential, so

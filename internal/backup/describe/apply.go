@@ -104,7 +104,7 @@ func (d *Description) applySettings(ctx context.Context, t *bulk.Target, policy 
 	if d.Settings.History == "" { // never turn on a history that an operator has turned off
 		change.History = nil
 	}
-	if change.History != nil && erasesHistory(t, t.Settings, d.Settings) {
+	if change.History != nil && erasesHistory(t, t.Settings, d.Settings, policy) {
 		warnKeepsHistory(t, d.Settings.History, reasonErases)
 		change.History = nil
 	}
@@ -125,7 +125,7 @@ func (d *Description) applyHistory(ctx context.Context, t *bulk.Target, policy P
 	if err != nil || have == want || policy == IfUnset && have.History != "" {
 		return err
 	}
-	if erasesHistory(t, have, want) {
+	if erasesHistory(t, have, want, policy) {
 		warnKeepsHistory(t, d.History, reasonErases)
 		return nil
 	}
@@ -140,8 +140,9 @@ func (d *Description) applyHistory(ctx context.Context, t *bulk.Target, policy P
 const reasonErases = "the saved one would erase past values"
 
 // erasesHistory reports whether the wanted history period would erase past values of t, such as those that a restore has just replaced.
-func erasesHistory(t *bulk.Target, have, want client.KeyspaceSettings) bool {
-	shortens := have.History != "" && want.HistoryRetention() < have.HistoryRetention()
+func erasesHistory(t *bulk.Target, have, want client.KeyspaceSettings, policy Policy) bool {
+	hasPast := have.History != "" || policy == Replace // otherwise the keyspace may have been created for this restore
+	shortens := hasPast && want.HistoryRetention() < have.HistoryRetention()
 	return !t.Absent && (shortens || want.HistoryRetention() == 0 && have.HistoryRetention() > 0)
 }
 

@@ -276,7 +276,7 @@ func TestBackupWarnsAboutUnreachableMembers(t *testing.T) {
 			t.Errorf("%s: got %+v, want %q", tt.name, r, tt.want)
 		}
 		r = fakeRun(t, n, "", "backup", "x", "--dry-run", "--keyspaces", "other")
-		if r.code != 0 || r.stderr != "" {
+		if r.code != 0 || (r.stderr == "") != (tt.notReady == "") {
 			t.Errorf("%s, a keyspace that is there: got %+v", tt.name, r)
 		}
 	}

@@ -410,6 +410,8 @@ func TestRestoreKeepsHistoryOfEventualKeyspace(t *testing.T) {
 			s.expect("get ks/k --at "+at, codeOK, "past")
 			s.expect("keyspace info ks", codeOK, "72h")
 		}
+		s.do("put default/k 1")
+		s.expect("restore --wins backup --keyspaces ks --as default "+dir+"/2h", codeOK, "would erase past values")
 	})
 }
 
