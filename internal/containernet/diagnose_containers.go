@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -94,6 +96,9 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 		all, _ := o.Catalog.Instances(ctx, &client.ServiceQuery{Tags: []string{ContainerTag}}) // the caller repeats the query, and reports its error
 		x := newAliasIndex(all.Instances)
 		r.Notes = append(r.Notes, nameNotes(containers, x)...)
+		var saved storedOwnNames
+		_ = readJSON(filepath.Join(o.Dir, ownNamesFile), ownNamesFormat, &saved) // the daemon reports a file that it cannot read
+		r.Notes = append(r.Notes, reservationNotes(containers, x, claimsOf(saved.Claims), time.Now())...)
 		if p.self.Runtime == Docker {
 			r.Notes = append(r.Notes, shadowNotes(containers, x)...)
 		}

@@ -179,6 +179,7 @@ func TestReservations(t *testing.T) {
 		"an immediate successor":     {[][]Container{{own, rival}, {plain}}, "plain"},
 		"a successor beside a rival": {[][]Container{{own, rival}, {rival}, {rival, plain}, {rival, plain}}, "plain"},
 		"the successor has stopped":  {[][]Container{{own, rival}, {rival}, {rival, plain}, {rival}}, "NXDOMAIN"},
+		"the successor of a rival":   {[][]Container{{own, rival}, {own}, {own, plain}, {plain}}, "NXDOMAIN"},
 		"a name with one meaning":    {[][]Container{{own}, {}, {rival}}, "rival"},
 		"the container has returned": {[][]Container{{own, rival}, {rival}, {own, rival}}, "own"},
 	} {
@@ -193,7 +194,12 @@ func TestReservations(t *testing.T) {
 				c.register(running...)
 				r.save(stopped, c.askers.self(), c)
 			}
-			c.askers.update(c.askers.generation(), []Container{{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)}}, true)
+			local := []Container{{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)}}
+			c.askers.update(c.askers.generation(), local, true)
+			notes := reservationNotes(local, newAliasIndex(c.cache.Load().Instances), c.aliases.Load().claims, time.Now())
+			if (len(notes) == 1) != (test.want == "NXDOMAIN") {
+				t.Errorf("got the notes %q", notes)
+			}
 			for _, name := range []string{"db", "db.shop.meshkv"} {
 				if got := c.resolve(t.Context(), name, shop(4)); got != test.want {
 					t.Errorf("%s: got %q, want %q", name, got, test.want)

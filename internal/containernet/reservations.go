@@ -2,6 +2,7 @@ package containernet
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -23,22 +24,30 @@ type claim struct {
 	scope
 }
 
-// claims holds the uses of the names that have several meanings. Each value is the Unix time at which the claim
-// lost its last container, or 0. From then on, a project's claim is a reservation: it keeps the name from leading
-// to another project. Names with a single meaning, such as the random host names of short jobs, would displace
-// the others. A map is never modified.
-type claims map[claim]int64
+// A claimState is zero while the claim has a container. Afterwards, a project's claim is a reservation: it keeps
+// the name from leading to another project.
+type claimState struct {
+	stopped int64 // Unix time
+	// open means that no container without a project had the name at that time. One that gets the name later
+	// stands in for the project's, as when a database moves out of its Compose file.
+	open bool
+}
+
+// claims holds the uses of the names that have several meanings. Names with a single meaning, such as the
+// random host names of short jobs, would displace the others. A map is never modified.
+type claims map[claim]claimState
 
 type storedClaim struct {
 	Name    string `json:"name"`
 	Network string `json:"network"`
 	Project string `json:"project"`
 	Stopped int64  `json:"stopped"`
+	Open    bool   `json:"open"`
 }
 
 func (cs claims) stored() (all []storedClaim) {
-	for c, stopped := range cs {
-		all = append(all, storedClaim{c.name, c.network, c.project, stopped})
+	for c, state := range cs {
+		all = append(all, storedClaim{c.name, c.network, c.project, state.stopped, state.open})
 	}
 	return all
 }
@@ -46,7 +55,7 @@ func (cs claims) stored() (all []storedClaim) {
 func claimsOf(stored []storedClaim) claims {
 	cs := make(claims)
 	for _, s := range stored {
-		cs[claim{s.Name, scope{s.Network, s.Project}}] = s.Stopped
+		cs[claim{s.Name, scope{s.Network, s.Project}}] = claimState{s.Stopped, s.Open}
 	}
 	return cs
 }
@@ -55,13 +64,16 @@ func claimsOf(stored []storedClaim) claims {
 func (cs claims) stopped(x *aliasIndex, now time.Time) claims {
 	runs := func(c claim) bool { return slices.Contains(x.scopes[c.name], c.scope) }
 	stopped := make(claims)
-	for c, since := range cs {
-		since = cmp.Or(since, now.Unix())
-		if !runs(c) && now.Sub(time.Unix(since, 0)) < reservationTime {
-			stopped[c] = since
+	for c, state := range cs {
+		if state.stopped == 0 {
+			_, hasRival := cs[claim{c.name, scope{network: c.network}}]
+			state = claimState{now.Unix(), !hasRival}
+		}
+		if !runs(c) && now.Sub(time.Unix(state.stopped, 0)) < reservationTime {
+			stopped[c] = state
 		}
 	}
-	newestFirst := slices.SortedFunc(maps.Keys(stopped), func(a, b claim) int { return cmp.Compare(stopped[b], stopped[a]) })
+	newestFirst := slices.SortedFunc(maps.Keys(stopped), func(a, b claim) int { return cmp.Compare(stopped[b].stopped, stopped[a].stopped) })
 	for _, c := range newestFirst[min(len(newestFirst), maxReservations):] {
 		delete(stopped, c)
 	}
@@ -71,12 +83,8 @@ func (cs claims) stopped(x *aliasIndex, now time.Time) claims {
 // reserve sets the claims of a new index, and adds the reservations to its scopes.
 func (x *aliasIndex) reserve(previous claims, now time.Time) {
 	x.claims = previous.stopped(x, now)
-	successors := make(map[claim]bool)
 	for c := range x.claims {
 		if c.project != "" {
-			successor := claim{c.name, scope{network: c.network}}
-			_, isRival := previous[successor]
-			successors[successor] = !isRival
 			x.scopes[c.name] = append(x.scopes[c.name], c.scope)
 		}
 	}
@@ -86,8 +94,8 @@ func (x *aliasIndex) reserve(previous claims, now time.Time) {
 		}
 		for _, s := range scopes {
 			c := claim{name, s}
-			if _, stopped := x.claims[c]; !stopped && s.network != "" && !successors[c] {
-				x.claims[c] = 0
+			if _, stopped := x.claims[c]; !stopped && s.network != "" {
+				x.claims[c] = claimState{}
 			}
 		}
 	}
@@ -97,16 +105,14 @@ func (x *aliasIndex) reserve(previous claims, now time.Time) {
 func (x aliasIndex) reserved(name string, a asker) bool {
 	project := a.preferredProject(name)
 	return project != "" && slices.ContainsFunc(a.networks, func(network string) bool {
-		return x.claims[claim{name, scope{network, project}}] != 0
+		return x.claims[claim{name, scope{network, project}}].stopped != 0
 	})
 }
 
-// successors returns the containers that stand in for the one that a's reservation is about, as when a database
-// moves out of its Compose file. They have no project, and no claim, because they have got the name later.
+// successors returns the containers that stand in for the one that a's reservation is about; see claimState.open.
 func (x aliasIndex) successors(name string, a asker) []client.ServiceInstance {
 	for _, network := range a.networks {
-		_, isRival := x.claims[claim{name, scope{network: network}}]
-		if isRival || x.claims[claim{name, scope{network, a.preferredProject(name)}}] == 0 {
+		if !x.claims[claim{name, scope{network, a.preferredProject(name)}}].open {
 			continue
 		}
 		found := slices.DeleteFunc(slices.Clone(x.named[scopedName{network, name}]), func(i client.ServiceInstance) bool {
@@ -117,4 +123,21 @@ func (x aliasIndex) successors(name string, a asker) []client.ServiceInstance {
 		}
 	}
 	return nil
+}
+
+// reservationNotes describes the reservations that keep local containers from reaching another container with that name.
+func reservationNotes(local []Container, x aliasIndex, saved claims, now time.Time) (notes []string) {
+	x.claims = saved.stopped(&x, now)
+	for c, state := range x.claims {
+		a := asker{project: c.project, networks: []string{c.network}}
+		asks := slices.ContainsFunc(local, func(l Container) bool { return l.Network == c.network && strings.EqualFold(l.Project, c.project) })
+		hides := len(x.named[scopedName{c.network, c.name}]) > 0 && len(x.lookupExact(c.name, a)) == 0
+		if asks && hides && isShortName(c.name) {
+			end := time.Unix(state.stopped, 0).Add(reservationTime).UTC().Format(time.RFC3339)
+			notes = append(notes, fmt.Sprintf("the %s of the project %s has stopped, so until %s its containers do not reach the other %[1]s on the network %[4]s; if it has moved on purpose, use %s, or stop 'meshkv net run' and delete %s from its state directory",
+				c.name, c.project, end, c.network, qualifiedName(c.name, "PROJECT"), ownNamesFile))
+		}
+	}
+	slices.Sort(notes)
+	return notes
 }
