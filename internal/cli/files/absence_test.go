@@ -246,6 +246,7 @@ func TestErasureNamesHostsThatKeepAnOriginal(t *testing.T) {
 		must(f.t, os.WriteFile(filepath.Join(clone.dir, ".env"), []byte("secret"), 0o644))
 		f.push(m, tree{"a": "1", ".env": "secret"})
 		f.push(m, tree{"a": "2"})
+		must(f.t, os.WriteFile(filepath.Join(clone.dir, "a"), []byte("edited"), 0o644)) // causes another warning
 		var warnings []string
 		_, err := f.store(m).Erase(f.t.Context(), m.Node, ".env", PublishOptions{Wait: time.Minute, Progress: func(line string) {
 			if strings.HasPrefix(line, "warning") {
@@ -274,6 +275,40 @@ func TestFailedExclusionKeepsOriginalAndEdit(t *testing.T) {
 		if len(saved) != 1 || readTree(saved[0])["main"] != "own" {
 			f.t.Errorf("the originals in %q lack the host's file", saved)
 		}
+	})
+}
+
+func TestErasureAfterFailedExclusionKeepsEdit(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
+		f.push(m, tree{"a": "1", "main": "pushed"})
+		absent.goAway()
+		f.pushExcluding(m, tree{"a": "2"}, "main")
+		must(f.t, os.WriteFile(filepath.Join(absent.dir, "main"), []byte("edited"), 0o644))
+		absent.failReload.Store(true)
+		absent.start()
+		f.await(tree{"a": "1", "main": "pushed"}, absent)
+		nodetest.Settle(10 * time.Second)
+		f.erase(m, "main")
+		f.await(tree{"a": "2", "main": "edited"}, absent)
+	})
+}
+
+func TestFailedRollbackCanBeRepeated(t *testing.T) {
+	runAbsence(t, func(f *fleet, m *nodetest.Machine, failing *host) {
+		f.push(m, tree{"a": "1", "x": "pushed"})
+		f.pushExcluding(m, tree{"a": "2"}, "x")
+		f.writeOwn("x")
+		f.push(m, tree{"a": "3", "x": "pushed"})
+		content, exclusion, err := f.store(m).Load(f.t.Context(), "")
+		must(f.t, err)
+		draft, err := f.store(m).Prepare(f.t.Context(), content, DraftOptions{})
+		must(f.t, err)
+		failing.failReload.Store(true)
+		_, err = f.store(m).Publish(f.t.Context(), draft, PublishOptions{Wait: time.Minute, Progress: func(string) {}})
+		wantError(f.t, err, "cannot bind")
+		f.push(m, tree{"a": "4", "x": "pushed"})
+		f.rollBack(m, exclusion.ID)
+		f.await(tree{"a": "2", "main": "own", "x": "own"}, f.hosts...)
 	})
 }
 

@@ -31,7 +31,7 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 		}
 	}
 	defer s.hashFiles()
-	state.Switching, s.discarded = true, ""
+	state.Switching, s.discarded, s.spared = true, "", nil
 	if err := s.dir.Save(state); err != nil {
 		return err
 	}

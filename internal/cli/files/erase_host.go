@@ -3,7 +3,7 @@ package files
 import (
 	"context"
 	"errors"
-	"path/filepath"
+	"slices"
 
 	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
@@ -22,7 +22,9 @@ func (s *syncer) omissions(p plan.Push) livedir.Omissions {
 
 func (s *syncer) noteErasedOriginal(name string) {
 	s.Logger.Warn("the erasure spares the version of a file that this host had before sync adopted it", "file", name)
-	s.discarded = truncate("the erasure spares the " + name + " that the host had before sync adopted it; if that has the secret too, delete it, and its copy under " + filepath.Join(s.dir.Location(), "originals"))
+	if !slices.Contains(s.spared, name) {
+		s.spared = append(s.spared, name)
+	}
 }
 
 // refreshErasures sets s.erasures. s.history must be current.
@@ -58,7 +60,7 @@ func (s *syncer) advanceErasure(ctx context.Context, e plan.Erasure) (err error)
 	}
 	err = errors.Join(err, s.dir.Erase(e.Path, func(id string) bool {
 		p, known := s.history.Find(id)
-		mayReturn := s.Disk.Copy && !finished && id == state.Live.ID // see forgetEdits
+		mayReturn := !finished && s.dir.HasPendingEdit(id)
 		return known && p.TimeMs > e.TimeMs || mayReturn
 	}))
 	if err != nil || !finished {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -51,6 +52,9 @@ func (s *syncer) newReport() plan.Report {
 // warning describes the host's own problems.
 func (s *syncer) warning() string {
 	var all []string
+	if len(s.spared) > 0 {
+		all = append(all, "the erasure spares the "+plan.ListNames(s.spared)+" that the host had before sync adopted it; if that has the secret too, delete it, and its copy under "+filepath.Join(s.dir.Location(), "originals"))
+	}
 	if id := s.health.latest.awaitedTTL; id != "" && s.onProbation() {
 		all = append(all, "waiting until the TTL check "+id+" is updated or expires")
 	}

@@ -66,6 +66,7 @@ type syncer struct {
 	modeErr      error             // of the last saveMode
 	unchecked    string            // the last push that went live despite its check
 	discarded    string            // describes the last edit that was discarded, until the next push
+	spared       []string          // the erased paths that have got an original back, until the next push
 	problems     map[string]string // the last error of each activity, so that it is logged once
 
 	applied, rejected int // counts of pushes

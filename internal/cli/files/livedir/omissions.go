@@ -2,6 +2,7 @@ package livedir
 
 import (
 	"maps"
+	"path"
 	"slices"
 
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
@@ -69,7 +70,7 @@ func (t *transition) keepsEdit(name string) bool {
 func (t *transition) returningEdits() manifest {
 	edits := make(manifest)
 	for name, edit := range t.ledger.Edits {
-		if t.releases(name) {
+		if t.releases(name) && inspect(t.root, edit.Source).isLeaf() {
 			edits[name] = edit
 		}
 	}
@@ -140,10 +141,19 @@ func (d *Dir) ForgetEdits(excluded func(name string) bool) error {
 	return c.saveLedger()
 }
 
-// revertsExclusion reports whether the switch takes back a path that the last one has handed over to the host.
+// HasPendingEdit reports whether an edit that was saved under a push may still return; see [Dir.ForgetEdits].
+func (d *Dir) HasPendingEdit(id string) bool {
+	c, ok := d.layout.(*copies)
+	return ok && slices.ContainsFunc(c.ledger.Edits.paths(), func(name string) bool {
+		return c.ledger.Edits[name].Source == path.Join(editedPath, id, name)
+	})
+}
+
+// revertsExclusion reports whether the switch takes back a pushed file that the last one has handed over to the host.
 func (t *transition) revertsExclusion(name string) bool {
 	_, wasLeft := t.ledger.Left[name]
-	return wasLeft && t.id == t.ledger.Previous && t.id != "" && t.pushed[name].isLeaf()
+	isOriginal := t.ledger.Versions[0].Displaced[name].fingerprint() == t.disk.at(name).fingerprint()
+	return wasLeft && !isOriginal && t.id == t.ledger.Previous && t.id != "" && t.pushed[name].isLeaf()
 }
 
 // forgetErased keeps a rollback from changing the erased paths that belong to the host again.
