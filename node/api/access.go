@@ -195,13 +195,7 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 				return nil, err
 			}
 		}
-		var credentials []trust.Credential
-		for i, c := range record.Credentials {
-			if record.Accepts(i, now) {
-				credentials = append(credentials, c)
-			}
-		}
-		record = trust.Statement{About: trust.AboutClient, Name: name, Grants: slices.Clone(record.Grants), Credentials: credentials}
+		record = trust.Statement{About: trust.AboutClient, Name: name, Grants: slices.Clone(record.Grants), Credentials: validCredentials(&record, now)}
 		if change.Only {
 			record.Grants = nil
 		}
@@ -223,7 +217,9 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 		if len(record.Grants) == 0 {
 			return nil, fmt.Errorf("%w: client %s has no permissions yet; grant some with --read, --write or --admin", client.ErrBadRequest, name)
 		}
-		if change.Secret != "" && slices.Equal(record.Grants, before.Grants) && slices.Equal(record.Credentials, before.Credentials) {
+		// During the replacement of a stolen CA, the record in effect may not be the one before this change.
+		effective, _ := s.Client(name)
+		if sameAccess(&record, &before, now) && sameAccess(&record, &effective, now) {
 			unchanged = &before
 			return nil, errUnchanged
 		}
@@ -239,7 +235,21 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 	return access, nil
 }
 
-// errUnchanged ends a repeated change without a new record, which would close the client's connections.
+func validCredentials(record *trust.Statement, now time.Time) (valid []trust.Credential) {
+	for i, c := range record.Credentials {
+		if record.Accepts(i, now) {
+			valid = append(valid, c)
+		}
+	}
+	return valid
+}
+
+func sameAccess(a, b *trust.Statement, now time.Time) bool {
+	return slices.Equal(a.Grants, b.Grants) && slices.Equal(validCredentials(a, now), validCredentials(b, now))
+}
+
+// errUnchanged ends a repeated change without a new record. That would close the client's connections,
+// and supersede any newer record that this server has not received yet.
 var errUnchanged = errors.New("the client is unchanged")
 
 // addToken makes token the newest credential of record, and starts the grace period of the others.

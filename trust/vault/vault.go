@@ -376,6 +376,10 @@ func (v *Vault) Change(f func(*trust.Store, *trust.Authority) (*trust.Record, er
 	}
 	r, err := f(v.store, v.authority)
 	if err != nil {
+		// f may have found nothing to do, because it repeats a change that could not be saved.
+		if _, saveErr := v.merge(nil, nil); saveErr != nil {
+			return nil, saveErr
+		}
 		return nil, err
 	}
 	_, err = v.merge([]*trust.Record{r}, nil)

@@ -339,3 +339,28 @@ func TestOpenDamaged(t *testing.T) {
 		}
 	}
 }
+
+func TestRepeatedChangeSavesTheFirst(t *testing.T) {
+	dir := t.TempDir()
+	v := newCluster(dir)
+	obstacle := filepath.Join(dir, "security", "records.new")
+	if err := os.Mkdir(obstacle, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	errDone := errors.New("already revoked")
+	repeat := func() error {
+		_, err := v.Change(func(*trust.Store, *trust.Authority) (*trust.Record, error) { return nil, errDone })
+		return err
+	}
+	_, first := v.revoke("host-9")
+	if second := repeat(); first == nil || errors.Is(second, errDone) {
+		t.Errorf("got %v and %v, want the failed save twice", first, second)
+	}
+	if err := errors.Join(os.Remove(obstacle), repeat()); !errors.Is(err, errDone) {
+		t.Fatal(err)
+	}
+	revoked := trust.ID{Cluster: v.ID().Cluster, Kind: trust.Member, Name: "host-9"}
+	if err := must(Open(dir, time.Now)).Check(revoked); !errors.Is(err, trust.ErrRevoked) {
+		t.Errorf("after a restart: got %v, want ErrRevoked", err)
+	}
+}

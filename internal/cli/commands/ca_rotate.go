@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 func (a *app) caRotateCommand() *cobra.Command {
@@ -39,7 +40,11 @@ func (a *app) caRotateCommand() *cobra.Command {
 				case finish:
 					step, do, text = client.AuthorityFinish, c.FinishAuthority, "the old CA is retired; create new join tokens with: meshkv join-token"
 				}
-				if err := do(ctx); err != nil {
+				before, err := c.Status(ctx)
+				if err == nil {
+					err = do(ctx)
+				}
+				if err != nil {
 					return fmt.Errorf("ca rotate: %w", err)
 				}
 				if step == client.AuthorityReplace && a.output == formatTable {
@@ -47,6 +52,7 @@ func (a *app) caRotateCommand() *cobra.Command {
 				}
 				if finish {
 					noteLockedOut(ctx, a.stderr, c)
+					noteStillTrusting(a.stderr, before)
 				}
 				return a.printDone(map[string]any{"done": step}, step, text)
 			})
@@ -71,10 +77,20 @@ func noteLockedOut(ctx context.Context, w io.Writer, c administrator) {
 	}
 }
 
+// noteStillTrusting warns if a finished replacement has left running members with the stolen CA.
+func noteStillTrusting(w io.Writer, before client.Status) {
+	for _, p := range before.Problems() {
+		if p.Code == problem.CAReplacement && p.Subject == problem.MembersWithOldCA {
+			fmt.Fprintln(w, "meshkv: warning: the running members without a new certificate are locked out, but still trust the old CA, its access tokens and each other; "+
+				"'meshkv members' lists them as failed within seconds: stop their agents now, and run 'meshkv join' on each with a new join token")
+		}
+	}
+}
+
 // printRotationSteps prints what the operator must do before a compromised CA can be
 // retired.
 func (a *app) printRotationSteps(ctx context.Context, c administrator) error {
-	fmt.Fprintln(a.stdout, "created a new CA; restart every node, one at a time:")
+	fmt.Fprintln(a.stdout, "created a new CA, which only this server has, so first copy its security/authority.pem to a safe place; then restart every node, one at a time:")
 	for _, line := range []struct {
 		who string
 		o   client.JoinTokenOptions

@@ -112,7 +112,7 @@ func TestStolenCA(t *testing.T) {
 		after.awaitProgress(t)
 		before.stop()
 
-		bed.must("ca", "rotate", "--finish", "--addr", two.socket())
+		wantResult(t, bed.meshkv("ca", "rotate", "--finish", "--addr", two.socket()), codeOK, "still trust the old CA")
 		one.awaitAlive(2)
 		after.awaitProgress(t)
 		if r := bed.command("get", "net/before", "--addr", "https://"+one.http).withEnv(map[string]string{accessTokenEnv: old}).run(); r.code != codeDenied {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -29,6 +30,7 @@ type administrator interface {
 	ChangeAccess(ctx context.Context, name string, change client.AccessChange) (client.Access, error)
 	Clients(ctx context.Context) ([]client.Access, error)
 	Members(ctx context.Context) ([]client.Member, error)
+	Status(ctx context.Context) (client.Status, error)
 	RemoveClient(ctx context.Context, name string) error
 	RevokeNode(ctx context.Context, name string) error
 	ForceRevokeNode(ctx context.Context, name string) error
@@ -226,6 +228,9 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)
 	}
 	a.note(notes.Access(before, access, change, time.Now())...)
+	if changed := access.Token != "" || !reflect.DeepEqual(before, access); known && changed && mayBeOutdated(ctx, c) {
+		fmt.Fprintf(a.stderr, "warning: this server reaches no other, so this change replaces any that it has missed for client %s; check 'meshkv token' when the others are back\n", display.Printable(name))
+	}
 	// A script that runs again expects a token, and its redirection has already emptied the file.
 	repeated := a.output == formatTable && notes.Permissions(before) == notes.Permissions(access)
 	if (a.output == formatRaw || repeated) && !change.Token && !change.Undo && change.Secret == "" && name != localClient {
@@ -251,6 +256,26 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		fmt.Fprintf(a.stderr, "the token expires at %s\n", expiryOf(access))
 	}
 	return nil
+}
+
+// mayBeOutdated reports whether the target server is cut off from all other servers.
+func mayBeOutdated(ctx context.Context, c administrator) bool {
+	members, _ := c.Members(ctx) // the change has succeeded anyway
+	var alive, failed int
+	for _, m := range members {
+		switch {
+		case !slices.Contains(m.Roles, "server"):
+		case m.Status == client.MemberAlive:
+			alive++
+		case m.Status == client.MemberFailed:
+			failed++
+		}
+	}
+	if alive > 1 || failed > 0 {
+		return alive <= 1
+	}
+	st, err := c.Status(ctx) // after a restart, the server lists no member until it reaches one
+	return err == nil && !st.Ready
 }
 
 // expiryOf formats the expiry time of a client's newest token. It returns "" if the

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -135,6 +136,31 @@ func TestRepeatedTokenCommandWarns(t *testing.T) {
 			if r := bed.meshkv("token", "local", "--read", "config", "-o", format, admin); strings.Contains(r.stderr, "--secret-file") {
 				t.Errorf("the client local, which has no token: %+v", r)
 			}
+		}
+	})
+}
+
+func TestTokenAtOutdatedServer(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		one := bed.startSecured("host-1")
+		two := bed.newAgent("host-2", one.joinLine("--server"))
+		two.start().awaitAlive(2)
+		for _, name := range []string{"ci", "web"} {
+			bed.must("token", name, "--read", "config", "--admin", "*", "--addr", one.socket())
+		}
+		nodetest.Settle(5 * time.Second)
+		two.stop()
+		bed.must("token", "ci", "--only", "--read", "config", "--addr", one.socket())
+		one.stop()
+		two.start()
+		if r := bed.meshkv("token", "ci", "--read", "config", "--addr", two.socket()); r.code != codeOK || strings.Contains(r.stderr, "reaches no other") {
+			t.Errorf("a repeated command: got %+v", r)
+		}
+		wantResult(t, bed.meshkv("token", "web", "--read", "net", "--addr", two.socket()), codeOK, "reaches no other")
+		one.start().awaitAlive(2)
+		nodetest.Settle(5 * time.Second)
+		if list := bed.must("token", "--addr", one.socket()); strings.Count(list, "*") != 1 {
+			t.Errorf("ci has its admin permission back:\n%s", list)
 		}
 	})
 }

@@ -77,3 +77,6 @@ func FromError(err error, code Code) Problem {
 	}
 	return Problem{Code: code, Cause: err.Error()}
 }
+
+// MembersWithOldCA is the subject of a CAReplacement problem while running members lack a certificate from the new CA.
+const MembersWithOldCA = "members"

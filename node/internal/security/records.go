@@ -99,19 +99,25 @@ func (m *Manager) replicateRecords(ctx context.Context) {
 		startRound := false
 		select {
 		case <-ctx.Done():
+			m.retrySave()
 			return
 		case <-changed:
 			changed = m.vault.Changed() // resubscribe before waking the exchanges, so that no record is missed
 		case <-timer.C:
 			timer.Reset(pulse.Until(time.Now(), antiEntropyInterval))
 			startRound = true
-			if _, err := m.vault.Merge(); err != nil { // merging nothing retries any earlier save to disk that failed
-				m.cluster.Logger.Warn("changes to clients, revocations or other trust records are in effect, but could not be saved to disk", "err", err)
-			}
+			m.retrySave()
 		}
 		for _, x := range m.allExchanges() {
 			x.enqueue(func(o *outgoing) { o.digest = o.digest || startRound })
 		}
+	}
+}
+
+// retrySave writes the records to disk if an earlier attempt has failed.
+func (m *Manager) retrySave() {
+	if _, err := m.vault.Merge(); err != nil {
+		m.cluster.Logger.Warn("changes to clients, revocations or other trust records are in effect, but could not be saved to disk", "err", err)
 	}
 }
 

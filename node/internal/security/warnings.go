@@ -121,9 +121,10 @@ func (m *Manager) replacementWarnings() []problem.Problem {
 	}
 	slices.Sort(behind)
 	return []problem.Problem{{
-		Code:  problem.CAReplacement,
-		Cause: "members that 'meshkv ca rotate --finish' would lock out: " + report.List(slices.Compact(behind)),
-		Fix:   "restart each with --join TOKEN@HOST",
+		Code:    problem.CAReplacement,
+		Subject: problem.MembersWithOldCA,
+		Cause:   "members that 'meshkv ca rotate --finish' would lock out: " + report.List(slices.Compact(behind)),
+		Fix:     "restart each with --join TOKEN@HOST",
 	}}
 }
 
