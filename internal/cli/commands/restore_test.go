@@ -412,6 +412,8 @@ func TestRestoreKeepsHistoryOfEventualKeyspace(t *testing.T) {
 		}
 		s.do("put default/k 1")
 		s.expect("restore --wins backup --keyspaces ks --as default "+dir+"/2h", codeOK, "would erase past values")
+		s.do("keyspace create fresh", "restore --keyspaces ks --as fresh "+dir+"/2h")
+		s.expect("keyspace info fresh", codeOK, `history +2h`)
 	})
 }
 
