@@ -45,6 +45,8 @@ type ledger struct {
 	Removed manifest `json:"removed"`
 	// Left has the fingerprints of the pushed files that exclusions have left to the host, for an erasure.
 	Left map[string][]string `json:"left"`
+	// HandedBack lists the paths of Left at which the switch to Current has restored an original.
+	HandedBack []string `json:"handed_back,omitempty"`
 	// Previous is the tree before Current, and PreviousDisplaced what a revert to it restores. Versions
 	// lacks that after an erasure.
 	Previous          string   `json:"previous,omitempty"`

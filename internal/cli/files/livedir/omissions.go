@@ -152,8 +152,18 @@ func (d *Dir) HasPendingEdit(id string) bool {
 // revertsExclusion reports whether the switch takes back a pushed file that the last one has handed over to the host.
 func (t *transition) revertsExclusion(name string) bool {
 	_, wasLeft := t.ledger.Left[name]
-	isOriginal := t.ledger.Versions[0].Displaced[name].fingerprint() == t.disk.at(name).fingerprint()
-	return wasLeft && !isOriginal && t.id == t.ledger.Previous && t.id != "" && t.pushed[name].isLeaf()
+	return wasLeft && !slices.Contains(t.ledger.HandedBack, name) && t.id == t.ledger.Previous && t.id != "" && t.pushed[name].isLeaf()
+}
+
+// recordHandedBack sets ledger.HandedBack, unless the switch is a repair.
+func (t *transition) recordHandedBack() {
+	if t.id == t.current() {
+		return
+	}
+	t.ledger.HandedBack = slices.DeleteFunc(slices.Sorted(maps.Keys(t.ledger.Left)), func(name string) bool {
+		restored := t.want[name].isLeaf() && t.pushed[name].Kind == absent
+		return !restored || t.want[name].Source == t.ledger.Edits[name].Source
+	})
 }
 
 // forgetErased keeps a rollback from changing the erased paths that belong to the host again.

@@ -72,6 +72,15 @@ func TestErasureCoversExcludedFiles(t *testing.T) {
 	}
 }
 
+func TestEditThatEqualsTheOriginalSurvivesFailedExclusion(t *testing.T) {
+	original, rest := picture{"x": "644 original"}, picture{"y": "644 1"}
+	b := newBed(t, original)
+	must(t, errors.Join(b.start(true), b.apply("a", merge(rest, picture{"x": "644 pushed"}))))
+	b.write(original)
+	must(t, errors.Join(b.failReload(Omissions{ID: "b", Excluded: []string{"x"}}, rest), b.exclude("c", rest, "x")))
+	b.want(original, rest)
+}
+
 func TestRemovedFileDoesNotOverwriteItsSavedEdit(t *testing.T) {
 	rest := picture{"y": "644 1"}
 	b := newBed(t, picture{})

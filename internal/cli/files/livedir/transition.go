@@ -204,6 +204,7 @@ func (t *transition) run() error {
 		return err
 	}
 	t.recordLeftovers()
+	t.recordHandedBack()
 	t.ledger.settle(t.id, t.version, t.pushed)
 	t.settleTakeovers()
 	t.forgetErased()
