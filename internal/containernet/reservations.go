@@ -28,7 +28,7 @@ type claim struct {
 // the name from leading to another project.
 type claimState struct {
 	stopped int64 // Unix time
-	// open means that no container without a project had the name at that time. One that gets the name later
+	// open means that no container without a project had the name then, or on the day before. One that gets the name later
 	// stands in for the project's, as when a database moves out of its Compose file.
 	open bool
 }
