@@ -219,7 +219,8 @@ func changeAccess(v *vault.Vault, name string, change client.AccessChange) (clie
 		}
 		// During the replacement of a stolen CA, the record in effect may not be the one before this change.
 		effective, _ := s.Client(name)
-		if sameAccess(&record, &before, now) && sameAccess(&record, &effective, now) {
+		overrides := change.Only && change.Secret == "" // it must also remove the permissions that this server has missed
+		if !overrides && sameAccess(&record, &before, now) && sameAccess(&record, &effective, now) {
 			unchanged = &before
 			return nil, errUnchanged
 		}

@@ -40,11 +40,11 @@ func (a *app) caRotateCommand() *cobra.Command {
 				case finish:
 					step, do, text = client.AuthorityFinish, c.FinishAuthority, "the old CA is retired; create new join tokens with: meshkv join-token"
 				}
-				before, err := c.Status(ctx)
-				if err == nil {
-					err = do(ctx)
+				var before client.Status
+				if finish {
+					before, _ = c.Status(ctx) // only for a warning, which must not hold up the step
 				}
-				if err != nil {
+				if err := do(ctx); err != nil {
 					return fmt.Errorf("ca rotate: %w", err)
 				}
 				if step == client.AuthorityReplace && a.output == formatTable {
@@ -73,7 +73,7 @@ func noteLockedOut(ctx context.Context, w io.Writer, c administrator) {
 		}
 	}
 	if len(down) > 0 {
-		fmt.Fprintf(w, "meshkv: warning: down, and locked out unless they have a new certificate already: %s; before you start such a node, run 'meshkv join' on it with a new join token\n", strings.Join(down, ", "))
+		fmt.Fprintf(w, "meshkv: warning: down, and locked out unless they have a new certificate already: %s; stop such a node if it is only cut off, and before you start it, run 'meshkv join' on it with a new join token\n", strings.Join(down, ", "))
 	}
 }
 

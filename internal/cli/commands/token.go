@@ -228,7 +228,7 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 		return fmt.Errorf("token %s: %w", display.Printable(name), err)
 	}
 	a.note(notes.Access(before, access, change, time.Now())...)
-	if changed := access.Token != "" || !reflect.DeepEqual(before, access); known && changed && mayBeOutdated(ctx, c) {
+	if changed := access.Token != "" || change.Only || !reflect.DeepEqual(before, access); changed && mayBeOutdated(ctx, c) {
 		fmt.Fprintf(a.stderr, "warning: this server reaches no other, so this change replaces any that it has missed for client %s; check 'meshkv token' when the others are back\n", display.Printable(name))
 	}
 	// A script that runs again expects a token, and its redirection has already emptied the file.

@@ -148,11 +148,14 @@ func TestTokenAtOutdatedServer(t *testing.T) {
 		for _, name := range []string{"ci", "web"} {
 			bed.must("token", name, "--read", "config", "--admin", "*", "--addr", one.socket())
 		}
+		bed.must("token", "app", "--read", "config", "--addr", one.socket())
 		nodetest.Settle(5 * time.Second)
 		two.stop()
 		bed.must("token", "ci", "--only", "--read", "config", "--addr", one.socket())
+		bed.must("token", "app", "--admin", "*", "--addr", one.socket())
 		one.stop()
 		two.start()
+		wantResult(t, bed.meshkv("token", "app", "--only", "--read", "config", "--addr", two.socket()), codeOK, "reaches no other")
 		if r := bed.meshkv("token", "ci", "--read", "config", "--addr", two.socket()); r.code != codeOK || strings.Contains(r.stderr, "reaches no other") {
 			t.Errorf("a repeated command: got %+v", r)
 		}
@@ -160,7 +163,7 @@ func TestTokenAtOutdatedServer(t *testing.T) {
 		one.start().awaitAlive(2)
 		nodetest.Settle(5 * time.Second)
 		if list := bed.must("token", "--addr", one.socket()); strings.Count(list, "*") != 1 {
-			t.Errorf("ci has its admin permission back:\n%s", list)
+			t.Errorf("ci or app has admin permission:\n%s", list)
 		}
 	})
 }
