@@ -167,21 +167,21 @@ func TestReservations(t *testing.T) {
 	_, _, shop, _ := testResolver()
 	db := []string{"db"}
 	own := Container{Name: "own", Project: "shop", Network: "shop", Addr: shop(2), Aliases: db}
-	rival := Container{Name: "rival", Project: "wiki", Network: "shop", Addr: shop(3), Aliases: db}
+	other := Container{Name: "other", Project: "wiki", Network: "shop", Addr: shop(3), Aliases: db}
 	plain := Container{Name: "plain", Network: "shop", Addr: shop(5), Aliases: db}
 	for name, test := range map[string]struct {
 		catalogs [][]Container
 		want     string
 	}{
-		"another project":            {[][]Container{{own, rival}, {rival}, {rival}}, "NXDOMAIN"},
-		"a known container":          {[][]Container{{own, plain}, {}, {plain}}, "NXDOMAIN"},
-		"a successor":                {[][]Container{{own, rival}, {}, {plain}}, "plain"},
-		"an immediate successor":     {[][]Container{{own, rival}, {plain}}, "plain"},
-		"a successor beside a rival": {[][]Container{{own, rival}, {rival}, {rival, plain}, {rival, plain}}, "plain"},
-		"the successor has stopped":  {[][]Container{{own, rival}, {rival}, {rival, plain}, {rival}}, "NXDOMAIN"},
-		"the successor of a rival":   {[][]Container{{own, rival}, {own}, {own, plain}, {plain}}, "NXDOMAIN"},
-		"a name with one meaning":    {[][]Container{{own}, {}, {rival}}, "rival"},
-		"the container has returned": {[][]Container{{own, rival}, {rival}, {own, rival}}, "own"},
+		"another project":                    {[][]Container{{own, other}, {other}, {other}}, "NXDOMAIN"},
+		"a known container":                  {[][]Container{{own, plain}, {}, {plain}}, "NXDOMAIN"},
+		"a successor":                        {[][]Container{{own, other}, {}, {plain}}, "plain"},
+		"an immediate successor":             {[][]Container{{own, other}, {plain}}, "plain"},
+		"a successor beside another project": {[][]Container{{own, other}, {other}, {other, plain}, {other, plain}}, "plain"},
+		"the successor has stopped":          {[][]Container{{own, other}, {other}, {other, plain}, {other}}, "NXDOMAIN"},
+		"the successor of another project":   {[][]Container{{own, other}, {own}, {own, plain}, {plain}}, "NXDOMAIN"},
+		"a name with one meaning":            {[][]Container{{own}, {}, {other}}, "other"},
+		"the container has returned":         {[][]Container{{own, other}, {other}, {own, other}}, "own"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := Resolver{Dir: t.TempDir(), CacheDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}

@@ -66,8 +66,8 @@ func (cs claims) stopped(x *aliasIndex, now time.Time) claims {
 	stopped := make(claims)
 	for c, state := range cs {
 		if state.stopped == 0 {
-			_, hasRival := cs[claim{c.name, scope{network: c.network}}]
-			state = claimState{now.Unix(), !hasRival}
+			_, conflicts := cs[claim{c.name, scope{network: c.network}}]
+			state = claimState{now.Unix(), !conflicts}
 		}
 		if !runs(c) && now.Sub(time.Unix(state.stopped, 0)) < reservationTime {
 			stopped[c] = state

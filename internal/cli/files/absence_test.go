@@ -260,15 +260,20 @@ func TestErasureNamesHostsThatKeepAnOriginal(t *testing.T) {
 	})
 }
 
+// failExclusion makes a host that has edited "main" while it was away fail the push that excludes that file.
+func (f *fleet) failExclusion(m *nodetest.Machine, absent *host) {
+	f.push(m, tree{"a": "1", "main": "pushed"})
+	absent.goAway()
+	f.pushExcluding(m, tree{"a": "2"}, "main")
+	must(f.t, os.WriteFile(filepath.Join(absent.dir, "main"), []byte("edited"), 0o644))
+	absent.failReload.Store(true)
+	absent.start()
+	f.await(tree{"a": "1", "main": "pushed"}, absent)
+}
+
 func TestFailedExclusionKeepsOriginalAndEdit(t *testing.T) {
 	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
-		f.push(m, tree{"a": "1", "main": "pushed"})
-		absent.goAway()
-		f.pushExcluding(m, tree{"a": "2"}, "main")
-		must(f.t, os.WriteFile(filepath.Join(absent.dir, "main"), []byte("edited"), 0o644))
-		absent.failReload.Store(true)
-		absent.start()
-		f.await(tree{"a": "1", "main": "pushed"}, absent)
+		f.failExclusion(m, absent)
 		f.pushExcluding(m, tree{"a": "3"}, "main")
 		f.await(tree{"a": "3", "main": "edited"}, absent)
 		saved, _ := filepath.Glob(filepath.Join(absent.stateDir, "*", "originals", "*"))
@@ -280,13 +285,7 @@ func TestFailedExclusionKeepsOriginalAndEdit(t *testing.T) {
 
 func TestErasureAfterFailedExclusionKeepsEdit(t *testing.T) {
 	runAbsence(t, func(f *fleet, m *nodetest.Machine, absent *host) {
-		f.push(m, tree{"a": "1", "main": "pushed"})
-		absent.goAway()
-		f.pushExcluding(m, tree{"a": "2"}, "main")
-		must(f.t, os.WriteFile(filepath.Join(absent.dir, "main"), []byte("edited"), 0o644))
-		absent.failReload.Store(true)
-		absent.start()
-		f.await(tree{"a": "1", "main": "pushed"}, absent)
+		f.failExclusion(m, absent)
 		nodetest.Settle(10 * time.Second)
 		f.erase(m, "main")
 		f.await(tree{"a": "2", "main": "edited"}, absent)
