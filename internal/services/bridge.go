@@ -82,7 +82,7 @@ func (b Bridge) Publish(instances []BridgedService, nodeChecks []client.CheckRes
 	}
 	if nodeChecks != nil { // first, so that no instance of a drained host appears healthy
 		r.setBridgedChecks(publishable(nodeChecks, r.bridgedChecks))
-	} else if !time.Now().Before(r.graceEnds) { // until then, the instances of the previous run are not marked as outdated
+	} else if time.Since(r.graceEnds) >= restartGrace { // well after the instances of the previous run, which are not marked as outdated, are gone
 		defer r.dropFailedBridgedChecks()
 	}
 	clear(r.shadowed)
