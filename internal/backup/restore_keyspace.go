@@ -92,7 +92,6 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	}
 	pools, err := k.part.Keyspace.Apply(ctx, k.target, describe.ApplyOptions{
 		Settings:   k.settingsPolicy(),
-		HasPast:    k.report.State == StateOccupied && k.opts.settings == nil, // a removed keyspace gets its own period back
 		Join:       true,
 		Pools:      k.part.Pools(),
 		KeepTokens: !k.opts.NoEpoch,

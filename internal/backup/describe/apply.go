@@ -26,8 +26,6 @@ const (
 // ApplyOptions configure [Description.Apply].
 type ApplyOptions struct {
 	Settings Policy
-	// HasPast means that the keyspace was in use, so that even its default history period must not be shortened.
-	HasPast bool
 	// Join makes the node replicate an absent eventual keyspace. Otherwise the first write creates it.
 	Join bool
 	// Pools yields the saved pools of a strong keyspace. It may be nil.
@@ -72,7 +70,7 @@ func (d *Description) Apply(ctx context.Context, t *bulk.Target, o ApplyOptions)
 	if o.DryRun || o.Settings == Keep {
 		return counts, nil
 	}
-	if err := d.applySettings(ctx, t, &o); err != nil {
+	if err := d.applySettings(ctx, t, o.Settings); err != nil {
 		return counts, fmt.Errorf("the keys were written, but not the keyspace's settings: %w", err)
 	}
 	return counts, nil
@@ -95,19 +93,15 @@ func (d *Description) Spec(ctx context.Context, c *bulk.Conn, name string) (clie
 	return spec, err
 }
 
-func (d *Description) applySettings(ctx context.Context, t *bulk.Target, o *ApplyOptions) error {
+func (d *Description) applySettings(ctx context.Context, t *bulk.Target, policy Policy) error {
 	if t.Strong != nil {
-		return d.applyHistory(ctx, t, o)
+		return d.applyHistory(ctx, t, policy)
 	}
-	if o.Settings == IfUnset && t.HasSettings() {
+	if policy == IfUnset && t.HasSettings() {
 		return nil
 	}
 	change := difference(t.Settings, d.Settings)
 	if d.Settings.History == "" { // never turn on a history that an operator has turned off
-		change.History = nil
-	}
-	if change.History != nil && erasesHistory(t, t.Settings, d.Settings, o.HasPast) {
-		warnKeepsHistory(t, d.Settings.History, reasonErases)
 		change.History = nil
 	}
 	if change.Empty() {
@@ -118,38 +112,30 @@ func (d *Description) applySettings(ctx context.Context, t *bulk.Target, o *Appl
 
 // applyHistory sets the history period of a strong keyspace. It only warns if that would erase past
 // values, or if the client may write the keys but not the settings.
-func (d *Description) applyHistory(ctx context.Context, t *bulk.Target, o *ApplyOptions) error {
+func (d *Description) applyHistory(ctx context.Context, t *bulk.Target, policy Policy) error {
 	if d.History == "" {
 		return nil
 	}
 	info, err := t.Keyspace.Info(ctx)
 	have, want := info.Settings, client.KeyspaceSettings{History: d.History}
-	if err != nil || have == want || o.Settings == IfUnset && have.History != "" {
+	if err != nil || have == want || policy == IfUnset && have.History != "" {
 		return err
 	}
-	if erasesHistory(t, have, want, o.HasPast) {
-		warnKeepsHistory(t, d.History, reasonErases)
+	warn := func(reason string) {
+		t.Conn.Notef("warning: %s keeps its history period, because %s; to set the saved one, run 'meshkv keyspace set %[1]s --history %[3]s'",
+			t.Name(), reason, display.ShellQuote(d.History))
+	}
+	shortens := have.History != "" && want.HistoryRetention() < have.HistoryRetention()
+	if !t.Absent && (shortens || want.HistoryRetention() == 0) {
+		warn("the saved one would erase past values")
 		return nil
 	}
 	err = t.ChangeSettings(ctx, &client.SettingsChange{History: &d.History})
 	if errors.Is(err, client.ErrDenied) {
-		warnKeepsHistory(t, d.History, "changing it requires admin permission")
+		warn("changing it requires admin permission")
 		return nil
 	}
 	return err
-}
-
-const reasonErases = "the saved one would erase past values"
-
-// erasesHistory reports whether the wanted history period would erase past values of t, such as those that a restore has just replaced.
-func erasesHistory(t *bulk.Target, have, want client.KeyspaceSettings, hasPast bool) bool {
-	shortens := (hasPast || have.History != "") && want.HistoryRetention() < have.HistoryRetention()
-	return !t.Absent && (shortens || want.HistoryRetention() == 0 && have.HistoryRetention() > 0)
-}
-
-func warnKeepsHistory(t *bulk.Target, saved, reason string) {
-	t.Conn.Notef("warning: %s keeps its history period, because %s; to set the saved one, run 'meshkv keyspace set %[1]s --history %[3]s'",
-		t.Name(), reason, display.ShellQuote(saved))
 }
 
 // difference returns the change that turns have into want. It matches the fields of the two types

@@ -261,21 +261,17 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 // mayBeOutdated reports whether the target server is cut off from all other servers.
 func mayBeOutdated(ctx context.Context, c administrator) bool {
 	members, _ := c.Members(ctx) // the change has succeeded anyway
-	var alive, failed int
+	var alive, silent int
 	for _, m := range members {
 		switch {
 		case !slices.Contains(m.Roles, "server"):
 		case m.Status == client.MemberAlive:
 			alive++
-		case m.Status == client.MemberFailed:
-			failed++
+		case m.Status == client.MemberSuspect || m.Status == client.MemberFailed:
+			silent++
 		}
 	}
-	if alive > 1 || failed > 0 {
-		return alive <= 1
-	}
-	st, err := c.Status(ctx) // after a restart, the server lists no member until it reaches one
-	return err == nil && !st.Ready
+	return alive <= 1 && silent > 0
 }
 
 // expiryOf formats the expiry time of a client's newest token. It returns "" if the

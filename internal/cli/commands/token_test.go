@@ -155,6 +155,7 @@ func TestTokenAtOutdatedServer(t *testing.T) {
 		bed.must("token", "app", "--admin", "*", "--addr", one.socket())
 		one.stop()
 		two.start()
+		nodetest.Settle(3 * time.Second) // until it lists the members that it remembers
 		wantResult(t, bed.meshkv("token", "app", "--only", "--read", "config", "--addr", two.socket()), codeOK, "reaches no other")
 		if r := bed.meshkv("token", "ci", "--read", "config", "--addr", two.socket()); r.code != codeOK || strings.Contains(r.stderr, "reaches no other") {
 			t.Errorf("a repeated command: got %+v", r)
@@ -165,5 +166,11 @@ func TestTokenAtOutdatedServer(t *testing.T) {
 		if list := bed.must("token", "--addr", one.socket()); strings.Count(list, "*") != 1 {
 			t.Errorf("ci or app has admin permission:\n%s", list)
 		}
+
+		one.stop()
+		two.stop()
+		one.start()
+		nodetest.Settle(3 * time.Second)
+		wantResult(t, bed.meshkv("token", "web", "--write", "net", "--addr", one.socket()), codeOK, "reaches no other")
 	})
 }
