@@ -57,6 +57,9 @@ func (d *Description) Apply(ctx context.Context, t *bulk.Target, o ApplyOptions)
 			return counts, err
 		}
 	}
+	if o.Settings == Replace {
+		d.warnIfShortensHistory(t)
+	}
 	if o.Pools != nil {
 		if counts, err = mergePools(ctx, t, &o); err != nil {
 			return counts, err
@@ -108,6 +111,15 @@ func (d *Description) applySettings(ctx context.Context, t *bulk.Target, policy 
 		return nil
 	}
 	return t.ChangeSettings(ctx, &change)
+}
+
+// warnIfShortensHistory warns if the described settings erase past values of an eventual keyspace.
+func (d *Description) warnIfShortensHistory(t *bulk.Target) {
+	if t.Absent || t.Strong != nil || d.Settings.History == "" || d.Settings.HistoryRetention() >= t.Settings.HistoryRetention() {
+		return
+	}
+	t.Conn.Notef("warning: the saved settings shorten the history period of %s to %s, which erases older values; to keep them, restore under another name with --as",
+		t.Name(), display.Printable(d.Settings.History))
 }
 
 // applyHistory sets the history period of a strong keyspace. It only warns if that would erase past

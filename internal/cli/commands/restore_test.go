@@ -396,24 +396,18 @@ func TestRestoreAtMember(t *testing.T) {
 	})
 }
 
-func TestRestoreKeepsHistoryOfEventualKeyspace(t *testing.T) {
+// As in version 0.5, the history period of an eventual keyspace is one of the restored settings.
+func TestRestoreAnnouncesShorterHistory(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		s, dir := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()
-		s.do("put ks/k saved")
-		for _, period := range []string{"0", "2h"} {
-			s.do("keyspace set ks --history "+period, "backup --keyspaces ks "+dir+"/"+period)
+		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()+"/backup"
+		s.do("put ks/k saved", "keyspace set ks --history 2h", "backup --keyspaces ks "+file, "keyspace set ks --history 72h")
+		s.expect("restore --wins backup --dry-run "+file, codeOK, "shorten the history period of ks to 2h")
+		s.expect("keyspace info ks", codeOK, `history +72h`)
+		s.expect("restore --wins backup "+file, codeOK, "shorten the history period of ks to 2h")
+		s.expect("keyspace info ks", codeOK, `history +2h`)
+		if r := s.expect("restore --wins backup "+file, codeOK, ""); strings.Contains(r.stderr, "shorten") {
+			t.Errorf("a restore with the same period: got %+v", r)
 		}
-		s.do("keyspace set ks --history 72h", "put ks/k past")
-		at := pause()
-		for _, period := range []string{"0", "2h"} {
-			s.expect("restore --wins backup "+dir+"/"+period, codeOK, "")
-			s.expect("get ks/k --at "+at, codeOK, "past")
-			s.expect("keyspace info ks", codeOK, "72h")
-		}
-		s.do("put default/k 1")
-		s.expect("restore --wins backup --keyspaces ks --as default "+dir+"/2h", codeOK, "would erase past values")
-		s.do("keyspace create fresh", "restore --keyspaces ks --as fresh "+dir+"/2h")
-		s.expect("keyspace info fresh", codeOK, `history +2h`)
 	})
 }
 
