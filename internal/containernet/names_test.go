@@ -184,18 +184,22 @@ func TestReservations(t *testing.T) {
 		"the container has returned":         {[][]Container{{own, other}, {other}, {own, other}}, "own"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := Resolver{Dir: t.TempDir(), CacheDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
+			r := Resolver{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
 			stopped, stop := context.WithCancel(t.Context())
 			stop()
 			var c *catalogCopy
-			for _, running := range test.catalogs { // the host reboots before each change
+			local := []Container{{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)}}
+			restart := func(running []Container) {
 				c, _, _, _ = testResolver()
-				r.restoreNames(c)
+				c.askers.update(c.askers.generation(), local, true)
+				r.restoreNames(c.askers.self(), c)
 				c.register(running...)
 				r.save(stopped, c.askers.self(), c)
 			}
-			local := []Container{{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)}}
-			c.askers.update(c.askers.generation(), local, true)
+			for _, running := range test.catalogs {
+				r.CacheDir = t.TempDir() // a reboot
+				restart(running)
+			}
 			notes := reservationNotes(local, newAliasIndex(c.cache.Load().Instances), c.aliases.Load().claims, time.Now())
 			if (len(notes) == 1) != (test.want == "NXDOMAIN") {
 				t.Errorf("got the notes %q", notes)
@@ -204,6 +208,10 @@ func TestReservations(t *testing.T) {
 				if got := c.resolve(t.Context(), name, shop(4)); got != test.want {
 					t.Errorf("%s: got %q, want %q", name, got, test.want)
 				}
+			}
+			restart(test.catalogs[len(test.catalogs)-1])
+			if got := c.resolve(t.Context(), "db", shop(4)); got == "NXDOMAIN" {
+				t.Error("a restart of the daemon does not end the reservation")
 			}
 		})
 	}

@@ -134,8 +134,8 @@ func reservationNotes(local []Container, x aliasIndex, saved claims, now time.Ti
 		hides := len(x.named[scopedName{c.network, c.name}]) > 0 && len(x.lookupExact(c.name, a)) == 0
 		if asks && hides && isShortName(c.name) {
 			end := time.Unix(state.stopped, 0).Add(reservationTime).UTC().Format(time.RFC3339)
-			notes = append(notes, fmt.Sprintf("the %s of the project %s has stopped, so until %s its containers do not reach the other %[1]s on the network %[4]s; if it has moved on purpose, use %s, or stop 'meshkv net run' and delete %s from its state directory",
-				c.name, c.project, end, c.network, qualifiedName(c.name, "PROJECT"), ownNamesFile))
+			notes = append(notes, fmt.Sprintf("the %s of the project %s has stopped, so until %s its containers do not reach the other %[1]s on the network %[4]s; if it has moved on purpose, use %s, or restart 'meshkv net run'",
+				c.name, c.project, end, c.network, qualifiedName(c.name, "PROJECT")))
 		}
 	}
 	slices.Sort(notes)

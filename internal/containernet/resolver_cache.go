@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -32,18 +34,22 @@ func CatalogCachePath(dir string, h Host) string {
 	return filepath.Join(dir, fmt.Sprintf("catalog.%v.json", h.TunnelAddr()))
 }
 
-// restoreNames reads the names that the previous run has saved.
-func (r Resolver) restoreNames(c *catalogCopy) {
+// restoreNames reads the names that the previous run has saved. Reservations survive a reboot, but not a
+// restart of the daemon, which is how an operator ends them.
+func (r Resolver) restoreNames(h Host, c *catalogCopy) {
 	var own storedOwnNames
 	if err := readJSON(filepath.Join(r.Dir, ownNamesFile), ownNamesFormat, &own); err != nil {
 		r.Logger.Warn("cannot read the names of the networks", "err", err)
+	}
+	if _, err := os.Stat(CatalogCachePath(r.CacheDir, h)); err == nil { // the host has not rebooted
+		own.Claims = slices.DeleteFunc(own.Claims, func(s storedClaim) bool { return s.Stopped != 0 })
 	}
 	c.aliases.Store(&aliasIndex{own: own.Names, claims: claimsOf(own.Claims)})
 }
 
 // restore fills c from the agent, or else from the files of the previous run.
 func (r Resolver) restore(ctx context.Context, h Host, c *catalogCopy) {
-	r.restoreNames(c)
+	r.restoreNames(h, c)
 	ctx, cancel := context.WithTimeout(ctx, firstCopyTimeout)
 	defer cancel()
 	if result, err := r.Catalog.Instances(ctx, nil); err == nil {
