@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"bytes"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -100,8 +101,12 @@ func (a *Authority) Apart() bool { return isApart(a.cert) }
 // next. In these records, each CA publishes the other's certificate, and the new CA
 // re-signs the existing records. If the old key is compromised, access tokens are left
 // out. The caller must merge all the records together for them to take effect.
+//
+// Succeed returns ErrUnfinished until a's predecessor is retired. The old CA may get a
+// second successor, because the key of the first may be lost.
 func (s *Store) Succeed(a, next *Authority, now time.Time) ([]*Record, error) {
-	if len(s.authorities) > 1 {
+	precedes := func(c *x509.Certificate) bool { return HashOf(c) != a.Hash && a.cert.CheckSignatureFrom(c) == nil }
+	if slices.ContainsFunc(s.authorities, precedes) {
 		return nil, ErrUnfinished
 	}
 	if 2*len(s.records)+2 > s.max { // the re-signed copies would overflow the store, which would then drop clients
@@ -121,7 +126,7 @@ func (s *Store) Succeed(a, next *Authority, now time.Time) ([]*Record, error) {
 	}
 	reissued = append(reissued, first, back)
 	for _, r := range s.records {
-		if next.Apart() && r.About == AboutClient && len(r.Grants) > 0 {
+		if next.Apart() && r.About == AboutClient && len(r.Grants) > 0 && s.latest(r.About, r.Name) == r {
 			grants, err := s.Change(next, Statement{About: AboutClient, Name: r.Name, Grants: r.Grants}, now)
 			if err != nil {
 				return nil, err
@@ -184,10 +189,13 @@ func (s *Store) Finish(a *Authority, now time.Time) (records []*Record, err erro
 }
 
 // separatedByCompromise reports whether one of the two CAs replaced the other because
-// the other's key may have been stolen.
+// the other's key may have been stolen, or competes with the other as such a replacement.
 func (s *Store) separatedByCompromise(x, y KeyHash) bool {
 	a, b := s.authority(x), s.authority(y)
-	return a != nil && b != nil && (isApart(a) && a.CheckSignatureFrom(b) == nil || isApart(b) && b.CheckSignatureFrom(a) == nil)
+	replaces := func(a, b *x509.Certificate) bool {
+		return isApart(a) && (a.CheckSignatureFrom(b) == nil || bytes.Equal(a.RawIssuer, b.RawIssuer))
+	}
+	return x != y && a != nil && b != nil && (replaces(a, b) || replaces(b, a))
 }
 
 // Replaced reports whether the given CA has a successor because its key may have been

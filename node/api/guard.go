@@ -304,7 +304,7 @@ func (s *service) errNoAuthority(ctx context.Context) error {
 	v.Trust(func(store *trust.Store) { replaced = store.Replaced(trust.HashOf(v.Identity().Authority())) })
 	if replaced {
 		return fmt.Errorf("%w: \"meshkv ca rotate\" has replaced this server's CA; use the server on which that command ran, "+
-			"or stop this agent and run the join command for servers that it printed", client.ErrDenied)
+			"or stop this agent and run the join command for servers that it printed. If every server with the new CA is lost, run 'meshkv ca rotate' here", client.ErrDenied)
 	}
 	return fmt.Errorf("%w: this server lacks the CA's key; use another server, or copy security/authority.pem from one and restart this agent", client.ErrDenied)
 }

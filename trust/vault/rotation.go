@@ -10,21 +10,25 @@ import (
 
 // Succeed starts a CA rotation. This server signs with the new CA from now on, and all
 // nodes trust both CAs until Finish is called. Set apart if the old CA's key may have
-// been stolen.
+// been stolen. A server whose CA was replaced for that reason can replace it again.
 func (v *Vault) Succeed(apart bool) error {
 	v.writeMu.Lock()
 	defer v.writeMu.Unlock()
-	if v.authority == nil {
+	old := v.authority
+	if old == nil && apart {
+		old = v.replaced
+	}
+	if old == nil {
 		return ErrNoAuthority
 	}
-	if err := v.authority.CheckClock(v.clock()); err != nil {
+	if err := old.CheckClock(v.clock()); err != nil {
 		return err
 	}
-	next, err := v.authority.Successor(v.Now(), apart)
+	next, err := old.Successor(v.Now(), apart)
 	if err != nil {
 		return err
 	}
-	records, err := v.store.Succeed(v.authority, next, v.Now())
+	records, err := v.store.Succeed(old, next, v.Now())
 	if err != nil {
 		return err
 	}

@@ -47,6 +47,7 @@ type Vault struct {
 
 	mu        sync.RWMutex     // protects the fields below
 	authority *trust.Authority // nil if this node does not hold the CA's key
+	replaced  *trust.Authority // the former authority, if it was replaced as compromised; it may only sign another replacement
 	store     *trust.Store
 	digest    trust.Digest    // cached store.Digest()
 	recent    []*trust.Record // the most recently merged records, at most maxRecent
@@ -225,7 +226,7 @@ func (v *Vault) init() error {
 func (v *Vault) refresh() error {
 	v.digest = v.store.Digest()
 	if v.authority != nil && v.store.Replaced(v.authority.Hash) {
-		v.authority = nil // stop signing with a CA that was replaced as compromised
+		v.authority, v.replaced = nil, v.authority // stop signing with a CA that was replaced as compromised
 	}
 	authorities, own := v.store.Authorities(), v.Identity()
 	v.accept = own.Accept(authorities, v.clock)

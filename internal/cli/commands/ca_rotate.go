@@ -90,7 +90,7 @@ func noteStillTrusting(w io.Writer, before client.Status) {
 // printRotationSteps prints what the operator must do before a compromised CA can be
 // retired.
 func (a *app) printRotationSteps(ctx context.Context, c administrator) error {
-	fmt.Fprintln(a.stdout, "created a new CA, which only this server has, so first copy its security/authority.pem to a safe place; then restart every node, one at a time:")
+	fmt.Fprintln(a.stdout, "created a new CA; restart every node, one at a time:")
 	for _, line := range []struct {
 		who string
 		o   client.JoinTokenOptions

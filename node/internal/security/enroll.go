@@ -3,6 +3,7 @@ package security
 import (
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -39,8 +40,10 @@ func (o Options) dial(ctx context.Context, addr string) (net.Conn, error) {
 // tokenIsOfSuccessor reports whether the cluster replaced its CA while this node was
 // down, and the join token is from the new CA. It performs a TLS handshake with each of
 // the token's hosts, and checks whether the host's certificate chain leads from the
-// token's CA to this node's old CA. The token itself is not sent.
+// token's CA to a CA that this node trusts. The token itself is not sent.
 func (p *Plan) tokenIsOfSuccessor(ctx context.Context, o Options) bool {
+	var trusted []*x509.Certificate
+	p.stored.Trust(func(s *trust.Store) { trusted = s.Authorities() })
 	return slices.ContainsFunc(p.tokenHosts, func(host string) bool {
 		conn, err := o.dial(ctx, host)
 		if err != nil {
@@ -50,7 +53,9 @@ func (p *Plan) tokenIsOfSuccessor(ctx context.Context, o Options) bool {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		secured := tls.Client(conn, p.token.Dial(o.Now))
-		return secured.HandshakeContext(ctx) == nil && trust.Descends(secured.ConnectionState(), p.stored.Identity().Authority())
+		return secured.HandshakeContext(ctx) == nil && slices.ContainsFunc(trusted, func(ca *x509.Certificate) bool {
+			return trust.Descends(secured.ConnectionState(), ca)
+		})
 	})
 }
 

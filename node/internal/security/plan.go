@@ -290,15 +290,15 @@ func (p *Plan) isClusterCA(ca trust.KeyHash) (known bool) {
 	return known
 }
 
-// hasReplacementCA reports whether the stored certificate is from a compromised CA, and the
-// configured CA or join token is from the CA that replaced it.
-func (p *Plan) hasReplacementCA() (replaced bool) {
+// hasReplacementCA reports whether the configured CA or join token is from a CA that replaces the
+// one of the stored certificate. A renewal may not reach that CA: the old one may be compromised or
+// retired, or two rotations may overlap.
+func (p *Plan) hasReplacementCA() bool {
 	own := p.stored.Identity()
 	if p.authority != nil {
 		return p.authority.Apart() && !own.Knows(p.authority.Hash)
 	}
-	p.stored.Trust(func(s *trust.Store) { replaced = s.Replaced(trust.HashOf(own.Authority())) })
-	return replaced && p.hasToken() && !own.Knows(p.token.Authority)
+	return p.hasToken() && !own.Knows(p.token.Authority)
 }
 
 // newerAuthority returns the CA with which a server whose certificate has expired signs a

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
+	"github.com/meshkv/meshkv/trust/vault"
 )
 
 // maxCertificateProbes limits how many members are asked for their certificate concurrently.
@@ -22,13 +23,17 @@ func (m *Manager) RotateCA(ctx context.Context, step string) error {
 	if step == client.AuthorityFinish {
 		return m.finishRotation(ctx)
 	}
-	return m.startRotation(step == client.AuthorityReplace)
+	return m.startRotation(ctx, step == client.AuthorityReplace)
 }
 
 // startRotation creates the new CA. The argument compromised is true if the old CA's
 // key may have been stolen.
-func (m *Manager) startRotation(compromised bool) error {
-	switch err := m.vault.Succeed(compromised); {
+func (m *Manager) startRotation(ctx context.Context, compromised bool) error {
+	err := m.checkNoOtherRotation(ctx)
+	if err == nil {
+		err = m.vault.Succeed(compromised)
+	}
+	switch {
 	case errors.Is(err, trust.ErrUnfinished):
 		return fmt.Errorf("%w: %w; run 'meshkv ca rotate --finish' first", client.ErrConflict, err)
 	case errors.Is(err, trust.ErrNoSuccessor) && compromised: // do not suggest 'ca extend' here, because that keeps the stolen key
@@ -43,19 +48,33 @@ func (m *Manager) startRotation(compromised bool) error {
 	return m.vault.Sign(m.vault.Identity().Terms().Addr) // switch this server to the new CA now, because joining nodes will verify it against that CA
 }
 
+// checkNoOtherRotation fails if a live server may have a newer CA than this one. Otherwise the
+// key of an unfinished rotation may be lost, and only another rotation can replace it.
+func (m *Manager) checkNoOtherRotation(ctx context.Context) error {
+	var rotating bool
+	m.vault.Trust(func(s *trust.Store) { rotating = len(s.Authorities()) > 1 })
+	switch own := trust.HashOf(m.vault.Identity().Authority()); {
+	case !rotating || !slices.ContainsFunc(m.membersWithoutCA(ctx, own), m.isServerName):
+		return nil
+	case m.vault.Authority() == nil:
+		return vault.ErrNoAuthority
+	}
+	return trust.ErrUnfinished
+}
+
 // finishRotation stops trusting the old CA. It normally fails while any live member
 // lacks a certificate from the new CA. If the old CA is compromised, it proceeds
 // anyway, and such members are locked out.
 func (m *Manager) finishRotation(ctx context.Context) error {
 	if ca := m.vault.Authority(); ca != nil && !ca.Apart() {
 		if behind := m.membersWithoutCA(ctx, ca.Hash); len(behind) > 0 {
-			return fmt.Errorf("%w: cannot finish the CA rotation because of these nodes: %s: no certificate from the new CA yet; wait a minute, or restart those nodes with a new --join TOKEN@HOST", client.ErrConflict, report.List(behind))
+			return fmt.Errorf("%w: cannot finish the CA rotation because of these nodes: %s: no certificate from the new CA yet; wait a minute, or restart those nodes with --join TOKEN@HOST and a new join token from this server", client.ErrConflict, report.List(behind))
 		}
 	}
 	retired, err := m.vault.Finish()
 	switch {
 	case errors.Is(err, trust.ErrSucceeding):
-		return fmt.Errorf("%w: %w; retry in a minute", client.ErrConflict, err)
+		return fmt.Errorf("%w: %w; retry in a minute. If every server with the new CA is lost, start again with 'meshkv ca rotate --renew'", client.ErrConflict, err)
 	case err != nil:
 		return err
 	case !retired:
