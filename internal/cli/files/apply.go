@@ -25,6 +25,9 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 	// A return to the files that ran here before needs no node and no check. They also stay if
 	// their reload fails, as it does if the rejected push has made the service exit.
 	returning := p.ID == "" || p.ID == state.Fallback.ID && s.dir.Has(p.ID)
+	if s.Once && s.Reload == nil && s.dir.Refused(p.ID) { // nothing would notice that the service fails again
+		return errors.New("its reload has failed on this host before; only a sync with --reload tries it again")
+	}
 	if !returning {
 		if err := s.prepare(ctx, p); err != nil {
 			return err
@@ -40,7 +43,11 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 	}
 	if s.reloadErr = s.reload(ctx); s.reloadErr != nil && !returning {
 		cause := fmt.Errorf("the reload failed: %w", s.reloadErr)
-		return harmError{errors.Join(cause, s.revert(ctx))}
+		err := s.revert(ctx)
+		if err == nil && s.reloadErr == nil {
+			s.note("record the failed reload", s.dir.MarkRefused(p.ID))
+		}
+		return harmError{errors.Join(cause, err)}
 	}
 	switch {
 	case returning || p.State == plan.Complete:

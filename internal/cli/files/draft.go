@@ -116,7 +116,8 @@ func (s *Store) readBase(ctx context.Context, d *Draft) (err error) {
 	}
 	_, staging := d.snap.Pushes.Successor(base, time.Now())
 	modified := slices.ContainsFunc(d.snap.Hosts, func(h plan.Host) bool { return h.Online && h.Modified > 0 })
-	d.Unchanged = d.opts.IfChanged && !staging && !modified && base.Contents() == d.record.Contents()
+	_, ahead := d.snap.hostAhead()
+	d.Unchanged = d.opts.IfChanged && !staging && !modified && !ahead && base.Contents() == d.record.Contents()
 	return nil
 }
 
@@ -216,6 +217,11 @@ func (d *Draft) noteOpenModes() {
 			keys = append(keys, f.Path)
 		case f.Mode&0o002 != 0:
 			writable = append(writable, f.Path)
+		}
+	}
+	for _, dir := range d.content.index.Dirs() {
+		if d.content.index.DirModes[dir]&^d.base.DirModes[dir]&0o002 != 0 {
+			writable = append(writable, dir+"/")
 		}
 	}
 	if len(keys) > 0 {

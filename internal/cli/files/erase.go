@@ -84,13 +84,12 @@ func (s *Store) Erase(ctx context.Context, eraser Eraser, path string, o Publish
 // checkLivePushes fails if a host runs a push that the node lacks, as after the restore of a backup. An erasure pushes
 // the node's current files, and so would revert that push.
 func checkLivePushes(snap Snapshot) error {
-	for _, h := range snap.Hosts {
-		if _, known := snap.Pushes.Find(h.Live); h.Online && !h.Failed && h.Live != "" && !known {
-			text := fmt.Sprintf("host %s runs push %s, which this node does not have; repeat the command in a minute, and if a restore has lost that push, first push the directory again", h.Name, h.Live)
-			return &usererr.Error{Text: text, Cause: client.ErrConflict}
-		}
+	h, ahead := snap.hostAhead()
+	if !ahead {
+		return nil
 	}
-	return nil
+	text := fmt.Sprintf("host %s runs push %s, which this node does not have; repeat the command in a minute, and if a restore has lost that push, first push the directory again", h.Name, h.Live)
+	return &usererr.Error{Text: text, Cause: client.ErrConflict}
 }
 
 // eraseContents erases the chunks of the path, and the output that may quote them.

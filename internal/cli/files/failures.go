@@ -33,6 +33,16 @@ func (snap Snapshot) DescribeFailure(id string) string {
 	return "failed on " + plan.ListNames(names) + ": " + reason
 }
 
+// hostAhead returns a reachable host that runs a push which the node lacks, as after the restore of a backup.
+func (snap Snapshot) hostAhead() (plan.Host, bool) {
+	for _, h := range snap.Hosts {
+		if _, known := snap.Pushes.Find(h.Live); h.Online && !h.Failed && h.Live != "" && !known {
+			return h, true
+		}
+	}
+	return plan.Host{}, false
+}
+
 // Failures returns the failures that running hosts report, for all directories of an eventual
 // keyspace. timeout limits each call to the node.
 func Failures(ctx context.Context, c client.Cluster, keyspace string, timeout time.Duration) (all []Failure, _ error) {

@@ -203,6 +203,13 @@ func (h *host) syncOptions() SyncOptions {
 	}
 }
 
+// syncAtBoot runs "sync --once" without a reload command. It waits while the node has no peer.
+func (h *host) syncAtBoot() error {
+	o := h.syncOptions()
+	o.Once, o.Reload, o.Disk.BeforeStep = true, nil, nil
+	return Sync(h.f.t.Context(), o)
+}
+
 func (h *host) check(ctx context.Context, dir string) error {
 	if readTree(h.dir)["verdict"] == "fail later checks" {
 		return errors.New("syntax error in the live files")
@@ -276,6 +283,7 @@ type pushOptions struct {
 	Service          string
 	Wait, HealthyFor time.Duration
 	MinHosts         int
+	IfChanged        bool
 }
 
 // A pushJob is one run of "meshkv files push".
@@ -306,7 +314,7 @@ func (f *fleet) startPush(m *nodetest.Machine, files tree, stages string, o push
 		store, err := Open(ctx, j.client, site, 10*time.Second)
 		var draft *Draft
 		if err == nil {
-			draft, err = store.Prepare(ctx, content, DraftOptions{Stages: parsed, Service: o.Service, MinHosts: o.MinHosts})
+			draft, err = store.Prepare(ctx, content, DraftOptions{Stages: parsed, Service: o.Service, MinHosts: o.MinHosts, IfChanged: o.IfChanged})
 		}
 		if j.err = err; err == nil {
 			j.Result, j.err = store.Publish(ctx, draft, publish)

@@ -134,10 +134,19 @@ func (p *pusher) run(ctx context.Context) error {
 	if p.opts.Wait == 0 {
 		return nil
 	}
-	if err := p.runStage(ctx, len(p.remaining)); err != nil {
+	if err := cmp.Or(p.rejectedOnce(), p.runStage(ctx, len(p.remaining))); err != nil {
 		return fmt.Errorf("push %s was released to all hosts, but %w", p.Push.ID, err)
 	}
 	return nil
+}
+
+// rejectedOnce fails if the push has failed in a run of "sync --once", for which no push waits.
+func (p *pusher) rejectedOnce() error {
+	failed := slices.DeleteFunc(slices.Clone(p.draft.snap.Hosts), func(h plan.Host) bool { return !h.Once || !h.Failed || h.Skipped != p.Push.ID })
+	if len(failed) == 0 {
+		return nil
+	}
+	return rejectedError{describeFailures(failed)}
 }
 
 // collectAndUpload collects first, so that a push can succeed in a keyspace that garbage has filled.

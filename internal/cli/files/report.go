@@ -37,6 +37,9 @@ func (s *syncer) newReport() plan.Report {
 		r.Verifying, r.Unhealthy, r.Drained = true, truncate(s.health.latest.problem), s.health.latest.drained
 		r.ExtraWaitMs = s.health.extraWait.Milliseconds()
 	}
+	if s.reloadErr != nil && s.dir.NeedsReload() && live.State == plan.Complete { // the service has not loaded these files
+		r.Skipped, r.Failed, r.Reason = live.ID, true, truncate("the reload failed: "+s.reloadErr.Error())
+	}
 	newest := live
 	for _, b := range s.setbacks {
 		if b.push.ID != "" && b.push.Compare(newest) >= 0 {

@@ -204,36 +204,32 @@ func TestPendingReloadOutlastsARestart(t *testing.T) {
 }
 
 func TestPendingReloadOutlastsARunWithoutTheCommand(t *testing.T) {
-	runFleet(t, 2, func(t *testing.T, f *fleet) { // --once waits while its node has no peer
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
 		f.copies = true
 		f.addHosts(f.agents[0])
 		h := f.hosts[0]
 		f.push(h.Machine, v1)
 		h.kill()
 		must(t, errors.Join(os.Remove(filepath.Join(h.dir, "a")), h.reload(t.Context(), h.dir)))
-		once := h.syncOptions()
-		once.Once, once.Reload, once.Disk.BeforeStep = true, nil, nil
-		must(t, Sync(t.Context(), once))
+		must(t, h.syncAtBoot())
 		h.start()
 		f.await(v1, h)
 	})
 }
 
 func TestPushAppliedWithoutTheCommandIsReloadedLater(t *testing.T) {
-	runLayouts(t, 2, func(t *testing.T, f *fleet) { // --once waits while its node has no peer
+	runLayouts(t, 2, func(t *testing.T, f *fleet) {
 		f.addHosts(f.agents[0])
 		h := f.hosts[0]
 		f.push(h.Machine, v1)
 		h.kill()
 		nodetest.Settle(time.Minute)
 		f.push(h.Machine, v2)
-		once := h.syncOptions()
-		once.Once, once.Reload, once.Disk.BeforeStep = true, nil, nil
-		must(t, Sync(t.Context(), once))
+		must(t, h.syncAtBoot())
 		h.down.Store(true) // as at boot
 		h.start()
 		nodetest.Settle(30 * time.Minute)
-		f.wantStatus("the reload failed")
+		f.wantStatus("failed push .*the reload failed")
 		h.down.Store(false)
 		nodetest.Settle(2 * time.Minute)
 		f.wantStatus("ok \n")

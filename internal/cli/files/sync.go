@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -222,6 +223,11 @@ func (s *syncer) refresh() (history plan.History, err error) {
 	if s.conn != nil {
 		state.Host = s.conn.host
 		history, err = s.conn.decodePushes(s.conn.pushes.Range(""))
+	}
+	if current, ok := history.Current(); err == nil && ok && s.informed && old.Live.State == plan.Complete && current.Compare(old.Live) < 0 {
+		if _, known := history.Find(old.Live.ID); !known {
+			err = fmt.Errorf("the node lacks push %s, which this host keeps because it is newer; if a restore has lost it, push the directory again", old.Live.ID)
+		}
 	}
 	history = plan.Merge(history, slices.DeleteFunc([]plan.Push{old.Live, old.Fallback}, func(p plan.Push) bool { return p.ID == "" }))
 	state.Live, _ = history.Find(old.Live.ID)

@@ -294,6 +294,36 @@ func TestModes(t *testing.T) {
 	}
 }
 
+func TestDirectoryModes(t *testing.T) {
+	for name, c := range map[string]struct {
+		host   fs.FileMode
+		pushes string
+		want   fs.FileMode
+	}{
+		"narrowed":             {0, "777 755", 0o755},
+		"opened":               {0, "755 775", 0o775},
+		"adopted":              {0o775, "777 755", 0o775},
+		"adopted, and private": {0o700, "755 775", 0o700},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBed(t, nil)
+			dir := filepath.Join(b.dir, "d")
+			if c.host != 0 {
+				must(t, errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, c.host)))
+			}
+			must(t, b.start(true))
+			for i, mode := range strings.Fields(c.pushes) {
+				must(t, b.apply(fmt.Sprint(i), picture{"d/": mode + " ", "d/f": "644 1"}))
+			}
+			info, err := os.Stat(dir)
+			must(t, err)
+			if got := info.Mode().Perm(); got != c.want {
+				t.Errorf("got the mode %o, want %o", got, c.want)
+			}
+		})
+	}
+}
+
 func TestRollbackRestoresAnAdoptedFileButRemovalDoesNot(t *testing.T) {
 	host, first := picture{"x": "640 original"}, picture{"a": "644 1"}
 	b := newBed(t, host)

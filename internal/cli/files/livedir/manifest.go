@@ -101,12 +101,13 @@ func (r resolver) dir(name string, pushed plan.Mode) entry {
 	if e.Kind != directory {
 		e = previous
 	}
+	hostMode, adopted := r.ledger.HostDirs[name]
 	switch {
 	case e.Kind != directory:
 		e = r.newEntry(name, directory)
 		e.Mode = e.Mode&^fs.ModePerm | r.ledger.limit(name, cmp.Or(perm, e.Mode.Perm(), 0o755&r.allowed)) | 0o700
-	case pushed != 0 && pushed != previous.Pushed && previous.Pushed.Private():
-		e.Mode = e.Mode&^0o077 | r.ledger.limit(name, cmp.Or(r.ledger.HostDirs[name], perm))&0o077
+	case pushed != 0 && pushed != previous.Pushed && (previous.Pushed.Private() || previous.Pushed != 0 && !adopted):
+		e.Mode = e.Mode&^0o077 | r.ledger.limit(name, cmp.Or(hostMode, perm))&0o077
 	}
 	if pushed.Private() {
 		e.Mode &^= 0o077 &^ perm

@@ -1,7 +1,11 @@
 package livedir
 
-// needsReloadPath is an empty file in the store, which exists while a reload is due.
-const needsReloadPath = "needs_reload"
+const (
+	// needsReloadPath is an empty file in the store, which exists while a reload is due.
+	needsReloadPath = "needs_reload"
+	// refusedPath is a file in the store with the ID of the last push that the service has refused.
+	refusedPath = "refused"
+)
 
 // NeedsReload reports whether files have changed since MarkReloaded, even by an earlier process.
 // The repairs of the layout of links do not count.
@@ -15,3 +19,12 @@ func (s *store) MarkReloaded() error { return s.root.RemoveAll(needsReloadPath) 
 
 // RequireReload records that a reload is due. It must precede a restoration, so that a crash cannot drop the reload.
 func (s *store) RequireReload() error { return s.replaceFile(needsReloadPath, nil) }
+
+// MarkRefused records that the service has failed to reload a push, although it reloads the previous files.
+func (s *store) MarkRefused(id string) error { return s.replaceFile(refusedPath, []byte(id)) }
+
+// Refused reports whether id is that of the last call to MarkRefused, even by an earlier process.
+func (s *store) Refused(id string) bool {
+	data, err := s.root.ReadFile(refusedPath)
+	return err == nil && string(data) == id
+}
