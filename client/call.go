@@ -63,7 +63,8 @@ type Call struct {
 
 	// ExpectStrong marks a call on keys that was made through a [Strong]. A node that cannot tell
 	// yet whether the keyspace exists returns ErrJoining, instead of treating it as a new eventual
-	// keyspace. Nodes of version 0.4 or earlier ignore the field.
+	// keyspace. Nodes of version 0.4 or earlier ignore the field. Since version 0.6, such a call
+	// never creates an eventual keyspace.
 	ExpectStrong bool
 
 	// OnlyMissing makes an OpUpdate fail with ErrConflict if one of its keys exists at the node that

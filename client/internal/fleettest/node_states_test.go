@@ -478,6 +478,24 @@ func TestStrongHandleAtCutOffNodeWithoutServers(t *testing.T) {
 	})
 }
 
+func TestStrongHandleCreatesNoEventualKeyspace(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		ctx, agent := t.Context(), c.Form(nodetest.Shape{Servers: 1, Agents: 1})[1]
+		jobs := valueOf(open(agent).Strong(ctx, "jobs"))
+		for _, when := range []string{"before the creation", "after the removal"} {
+			nodetest.Settle(5 * time.Second)
+			if _, err := jobs.Put(ctx, "k", nil, nil); !errors.Is(err, client.ErrNoKeyspace) {
+				t.Fatalf("Put %s: got %v, want ErrNoKeyspace", when, err)
+			}
+			c.CreateStrong("jobs", 1)
+			valueOf(jobs.Put(ctx, "k", nil, nil))
+			if err := agent.Node.RemoveKeyspace(ctx, "jobs"); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
+
 func TestStrongMapWaitsAtNodeThatMissedTheCreation(t *testing.T) {
 	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
 		ctx := t.Context()

@@ -166,6 +166,10 @@ func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
 	if s.IsServer() && s.PlacementID() == "" && !s.IsStrong(name) && !s.IsEventual(name) && !holdings.IsSystem(name) {
 		return fmt.Errorf("%w: this server has not created or found a placement table, and has not heard of strong keyspace %s; %w", client.ErrJoining, name, op.ErrMayExist)
 	}
+	// An existing eventual keyspace accepts the write, because "meshkv del --prefix" relies on that.
+	if c.Changes() && !holdings.IsSystem(name) && !r.cfg.Replicas.Discover(name) && !s.IsStrong(name) {
+		return r.ConfirmMissing(ctx, name, fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name)))
+	}
 	return nil
 }
 
