@@ -91,12 +91,15 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		}
 	}
 	pools, err := k.part.Keyspace.Apply(ctx, k.target, describe.ApplyOptions{
-		Settings:   k.settingsPolicy(),
-		Join:       true,
-		Pools:      k.part.Pools(),
-		KeepTokens: !k.opts.NoEpoch,
-		WriteKeys:  func() error { return k.restoreKeys(ctx) },
-		DryRun:     k.opts.DryRun,
+		Settings: k.settingsPolicy(),
+		// After an interruption, the keyspace has keys, and WinsMissing would keep its lack of settings.
+		SettingsFirst: k.report.State != StateOccupied && k.opts.settings == nil,
+		KeepBounds:    k.opts.Wins == WinsMissing || k.opts.Wins == WinsPresent,
+		Join:          true,
+		Pools:         k.part.Pools(),
+		KeepTokens:    !k.opts.NoEpoch,
+		WriteKeys:     func() error { return k.restoreKeys(ctx) },
+		DryRun:        k.opts.DryRun,
 	})
 	k.report.Pools, k.report.Blocks, k.report.BlocksInUse = pools.Pools, pools.Blocks, pools.InUse
 	return err
@@ -129,7 +132,7 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 		err = route.Follow(ctx, &m, true)
 	}
 	r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
-	if err != nil && r.State != StateOccupied {
+	if err != nil && r.State != StateOccupied && k.opts.Wins != WinsMissing {
 		err = fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
 	}
 	return err

@@ -1,7 +1,9 @@
 package describe
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
@@ -26,6 +28,8 @@ const (
 // ApplyOptions configure [Description.Apply].
 type ApplyOptions struct {
 	Settings Policy
+	// SettingsFirst applies the settings of an eventual keyspace before WriteKeys, which must then override them.
+	SettingsFirst bool
 	// Join makes the node replicate an absent eventual keyspace. Otherwise the first write creates it.
 	Join bool
 	// Pools yields the saved pools of a strong keyspace. It may be nil.
@@ -33,6 +37,8 @@ type ApplyOptions struct {
 	// KeepTokens restores the blocks with their allocation tokens. The caller must have raised the
 	// keyspace's counters above those.
 	KeepTokens bool
+	// KeepBounds leaves the range of an existing pool as it is, and skips the saved blocks outside it.
+	KeepBounds bool
 	// WriteKeys writes the keys, also in a dry run. It may be nil.
 	WriteKeys func() error
 	// DryRun only counts the pools.
@@ -44,7 +50,7 @@ type ApplyOptions struct {
 // prefix involves two keyspaces.
 //
 // The pools come before the keys, or else a client could be given a block that a key refers to.
-// The settings come last, because a freeze or a limit might reject the keys.
+// The settings normally come last, because a freeze or a limit might reject the keys.
 func (d *Description) Apply(ctx context.Context, t *bulk.Target, o ApplyOptions) (counts PoolCounts, err error) {
 	absent := t.Absent && t.Strong == nil
 	creates := d.Mode == client.StrongMode || o.Join
@@ -58,7 +64,10 @@ func (d *Description) Apply(ctx context.Context, t *bulk.Target, o ApplyOptions)
 		}
 	}
 	if o.Settings == Replace {
-		d.warnIfShortensHistory(t)
+		d.warnOfSettings(t)
+	}
+	if o.SettingsFirst && !o.DryRun && o.Settings != Keep && t.Strong == nil {
+		_ = d.applySettings(ctx, t, o.Settings) // the last step tries again, and reports the error
 	}
 	if o.Pools != nil {
 		if counts, err = mergePools(ctx, t, &o); err != nil {
@@ -103,23 +112,39 @@ func (d *Description) applySettings(ctx context.Context, t *bulk.Target, policy 
 	if policy == IfUnset && t.HasSettings() {
 		return nil
 	}
+	change := d.change(t)
+	if change.Empty() {
+		return nil
+	}
+	err := t.ChangeSettings(ctx, &change)
+	if err == nil {
+		settings := d.Settings
+		settings.History = cmp.Or(settings.History, t.Settings.History)
+		t.Settings = settings
+	}
+	return err
+}
+
+// change returns the change that gives an eventual keyspace the described settings.
+func (d *Description) change(t *bulk.Target) client.SettingsChange {
 	change := difference(t.Settings, d.Settings)
 	if d.Settings.History == "" { // never turn on a history that an operator has turned off
 		change.History = nil
 	}
-	if change.Empty() {
-		return nil
-	}
-	return t.ChangeSettings(ctx, &change)
+	return change
 }
 
-// warnIfShortensHistory warns if the described settings erase past values of an eventual keyspace.
-func (d *Description) warnIfShortensHistory(t *bulk.Target) {
-	if t.Absent || t.Strong != nil || d.Settings.History == "" || d.Settings.HistoryRetention() >= t.Settings.HistoryRetention() {
+// warnOfSettings names the settings of an existing eventual keyspace that the described ones replace. Undo does not revert them.
+func (d *Description) warnOfSettings(t *bulk.Target) {
+	change := d.change(t)
+	if t.Absent || t.Strong != nil || change.Empty() {
 		return
 	}
-	t.Conn.Notef("warning: the saved settings shorten the history period of %s to %s, which erases older values; to keep them, restore under another name with --as",
-		t.Name(), display.Printable(d.Settings.History))
+	saved, _ := json.Marshal(change) // cannot fail: the fields are numbers, strings and booleans
+	t.Conn.Notef("warning: these saved settings replace those of %s: %.300s; to keep the current ones, restore under another name with --as", t.Name(), display.Printable(string(saved)))
+	if change.History != nil && d.Settings.HistoryRetention() < t.Settings.HistoryRetention() {
+		t.Conn.Notef("warning: that shortens the history of %s, and erases older values", t.Name())
+	}
 }
 
 // applyHistory sets the history period of a strong keyspace. It only warns if that would erase past

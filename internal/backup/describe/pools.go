@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -25,7 +26,7 @@ type Pool struct {
 type PoolCounts struct {
 	Pools, Blocks int
 	Bound         int // blocks that were not read, because they end with a lease session
-	InUse         int // blocks that were not applied, because they overlap another allocation
+	InUse         int // blocks that were not applied, because they overlap another allocation or lie outside the pool
 }
 
 // Pools passes each pool of a strong keyspace to add. It passes a large pool several times in a
@@ -92,6 +93,12 @@ func mergePools(ctx context.Context, t *bulk.Target, o *ApplyOptions) (counts Po
 	if o.KeepTokens {
 		load = loadPool
 	}
+	var existing map[string]Pool
+	if o.KeepBounds && !o.DryRun && t.Strong != nil {
+		if existing, err = poolBounds(ctx, t); err != nil {
+			return counts, err
+		}
+	}
 	var name string
 	for pool, err := range o.Pools {
 		if err != nil {
@@ -103,7 +110,12 @@ func mergePools(ctx context.Context, t *bulk.Target, o *ApplyOptions) (counts Po
 		}
 		found := len(pool.Blocks)
 		if !o.DryRun {
-			if err = load(ctx, t, pool); err == nil {
+			if bounds, ok := existing[name]; ok {
+				err = load(ctx, t, pool.within(bounds))
+			} else {
+				err = load(ctx, t, pool)
+			}
+			if err == nil {
 				found, err = countPresent(ctx, t, pool, o.KeepTokens)
 			}
 		}
@@ -114,6 +126,26 @@ func mergePools(ctx context.Context, t *bulk.Target, o *ApplyOptions) (counts Po
 		counts.InUse += len(pool.Blocks) - found
 	}
 	return counts, nil
+}
+
+// poolBounds returns the pools of t without their blocks.
+func poolBounds(ctx context.Context, t *bulk.Target) (map[string]Pool, error) {
+	pools := make(map[string]Pool)
+	for name := ""; ; {
+		r, err := t.Conn.StrongCall(ctx, t.Name(), &client.StrongCall{Kind: client.CallNextPool, Name: name})
+		if err != nil || len(r.Keys) == 0 {
+			return pools, err
+		}
+		name = r.Keys[0]
+		pools[name] = Pool{First: r.First, Last: r.First + r.Size}
+	}
+}
+
+// within returns p with the range of bounds, and only the blocks in that range.
+func (p Pool) within(bounds Pool) Pool {
+	p.First, p.Last = bounds.First, bounds.Last
+	p.Blocks = slices.DeleteFunc(slices.Clone(p.Blocks), func(b client.SavedBlock) bool { return b.First < p.First || b.First+b.Size-1 > p.Last })
+	return p
 }
 
 // loadPool restores blocks with their original allocation tokens.

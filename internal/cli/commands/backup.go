@@ -28,7 +28,7 @@ var backupFlagNames = backup.OptionNames{
 	NoSecurity:  "--no-security",
 	WinsBackup:  "--wins backup",
 	WinsChoices: "--wins backup, missing or present",
-	Resume:      "'meshkv restore --wins backup'",
+	Resume:      "'meshkv restore --wins backup', or with --wins missing if clients have written since",
 }
 
 func (a *app) backupCommand() *cobra.Command {

@@ -70,7 +70,7 @@ func keyspaceLine(k *backup.KeyspaceReport, would string) string {
 		{k.Bound, "value skipped that is bound to a node or session", "values skipped that are bound to a node or session"},
 		{k.Pools, "pool", "pools"},
 		{k.Blocks, "block", "blocks"},
-		{k.BlocksInUse, "block NOT restored because it is already allocated", "blocks NOT restored because they are already allocated"},
+		{k.BlocksInUse, "block NOT restored because it is already allocated, or outside the pool", "blocks NOT restored because they are already allocated, or outside the pool"},
 	} {
 		if count.n == 1 {
 			also = append(also, "1 "+count.one)

@@ -23,7 +23,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			"  missing  only add keys that do not exist\n" +
 			"  present  skip the keyspace\n" +
 			"It skips and lists the keys that may be held locks, and never removes a push of 'meshkv files'.\n" +
-			"To resume an interrupted restore, repeat it with --wins backup.",
+			"To resume an interrupted restore, repeat it. If it had no --wins, add --wins backup, or --wins missing if clients have written since.",
 		Example: "  meshkv restore /var/backups/meshkv.backup\n  meshkv restore meshkv.backup --keyspaces config --wins backup --dry-run",
 		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {

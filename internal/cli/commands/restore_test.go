@@ -396,18 +396,29 @@ func TestRestoreAtMember(t *testing.T) {
 	})
 }
 
-// As in version 0.5, the history period of an eventual keyspace is one of the restored settings.
-func TestRestoreAnnouncesShorterHistory(t *testing.T) {
+// As in version 0.5, the freeze and the history period of an eventual keyspace are among the restored settings.
+func TestRestoreAnnouncesSettings(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()+"/backup"
-		s.do("put ks/k saved", "keyspace set ks --history 2h", "backup --keyspaces ks "+file, "keyspace set ks --history 72h")
-		s.expect("restore --wins backup --dry-run "+file, codeOK, "shorten the history period of ks to 2h")
+		s.do("put ks/k saved", "keyspace set ks --history 2h", "backup --keyspaces ks "+file, "keyspace set ks --history 72h", "keyspace freeze ks")
+		const warning = `(?s)"frozen":false.*"history":"2h".*shortens the history of ks`
+		s.expect("restore --wins backup --dry-run "+file, codeOK, warning)
 		s.expect("keyspace info ks", codeOK, `history +72h`)
-		s.expect("restore --wins backup "+file, codeOK, "shorten the history period of ks to 2h")
+		s.expect("restore --wins backup "+file, codeOK, warning)
 		s.expect("keyspace info ks", codeOK, `history +2h`)
-		if r := s.expect("restore --wins backup "+file, codeOK, ""); strings.Contains(r.stderr, "shorten") {
-			t.Errorf("a restore with the same period: got %+v", r)
+		if r := s.expect("restore --wins backup "+file, codeOK, ""); r.stderr != "" {
+			t.Errorf("a restore with the same settings: got %+v", r)
 		}
+	})
+}
+
+func TestRestoreOfMissingKeysKeepsTheRangeOfAPool(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}, t.TempDir()+"/backup"
+		s.do("keyspace create p --mode strong", "pool p/east define 1 100", "pool p/east alloc --at 7", "pool p/east alloc --at 51", "backup --keyspaces p "+file)
+		s.do("keyspace rm p --yes", "keyspace create p --mode strong", "pool p/east define 51 100")
+		s.expect("restore --wins missing "+file, codeOK, "1 block NOT restored")
+		s.expect("pool p/east alloc", codeOK, `^52\b`)
 	})
 }
 
