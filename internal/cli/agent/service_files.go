@@ -24,6 +24,7 @@ func (s *Settings) readServiceFiles(o consul.FileOptions) (*consul.Definitions, 
 	if s.ScriptChecks {
 		o.NewScript = newCommand
 	}
+	o.Bridged = s.ConsulBridge.Addr != ""
 	d, err := consul.ReadDefinitions(s.ServiceFiles, o)
 	return d, serviceFileError(err)
 }
@@ -80,7 +81,7 @@ func (a *Agent) declareServices(d *consul.Definitions) (changed bool, err error)
 // It skips only what the agent has skipped since its start, because anything else may have had
 // definitions before it was damaged.
 func (a *Agent) reloadServiceFiles(paths []string) (changed bool, warnings []string, err error) {
-	s := Settings{ServiceFiles: paths, ScriptChecks: a.settings.ScriptChecks}
+	s := Settings{ServiceFiles: paths, ScriptChecks: a.settings.ScriptChecks, ConsulBridge: a.settings.ConsulBridge}
 	d, err := s.readServiceFiles(consul.FileOptions{
 		SkipForeignHCL: func(path string) bool { return a.skippedFiles[path] },
 		SkipMisspelled: func(key consul.FileKey) bool { return a.misspelled[key] },

@@ -225,9 +225,6 @@ func (c *comparison) match(e *Entry) (reason string) {
 	}
 	i, found := c.index[id]
 	bridged, known := c.hasBridge[e.Node.Node]
-	if v6 := e.Service.TaggedAddresses["lan_ipv6"].Address; v6 != "" && v6 != e.host() {
-		c.Notes = append(c.Notes, fmt.Sprintf("meshkv's DNS omits the tagged address %s of %s on %s", v6, e.Service.ID, e.Node.Node))
-	}
 	switch {
 	case found && c.matched[i]:
 		return "twice in Consul"

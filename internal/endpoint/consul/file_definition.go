@@ -78,7 +78,11 @@ func (f *file) takeChecks(e element, members *object) (checks []client.HealthChe
 		}
 	}
 	if f.isJSON && len(used) == len(order) && slices.ContainsFunc(checks, func(c client.HealthCheck) bool { return c.ID == "" }) {
-		f.warnf(e, `"check" gets the first default ID, service:ID:1, where Consul gives it the last; give each check an id`)
+		const problem = `"check" gets the first default ID, service:ID:1, where Consul gives it the last; give each check an id`
+		if f.opts.Bridged {
+			return nil, nil, e.errorf(problem)
+		}
+		f.warnf(e, problem)
 	}
 	return checks, scripts, nil
 }

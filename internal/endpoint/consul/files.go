@@ -48,6 +48,9 @@ type FileOptions struct {
 	// SkipMisspelled, if not nil, reports whether to skip an unknown key whose value looks like a
 	// service or a check. Such a key must not stop an agent either.
 	SkipMisspelled func(FileKey) bool
+	// Bridged rejects a file whose checks have other IDs in Consul, because they would take over
+	// each other's status from the bridged instance.
+	Bridged bool
 }
 
 // ReadDefinitions reads Consul's configuration files. Each path is a file, or a directory

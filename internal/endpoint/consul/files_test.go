@@ -148,6 +148,16 @@ func TestReadDefinitions(t *testing.T) {
 		`line 5: ignored "ports.grpc": no setting replaces it`, `line 7: ignored "check_update_interval"`, "template.hcl: line 1: invalid character")
 }
 
+func TestBridgeRejectsChecksThatConsulNumbersDifferently(t *testing.T) {
+	paths := []string{writeFiles(t, "web.json", `{"service": {"name": "web", "check": {"ttl": "1s"}, "checks": [{"ttl": "2s"}]}}`)}
+	if _, err := ReadDefinitions(paths, FileOptions{}); err != nil {
+		t.Errorf("without a bridge: %v", err)
+	}
+	if _, err := ReadDefinitions(paths, FileOptions{Bridged: true}); err == nil || !strings.Contains(err.Error(), "give each check an id") {
+		t.Errorf("with a bridge: got %v, want advice to name the checks", err)
+	}
+}
+
 func TestOnlyPassingNamesItsFlag(t *testing.T) {
 	d, err := ReadDefinitions([]string{writeFiles(t, "consul.hcl", "dns_config {\n only_passing = true\n}")}, withScripts)
 	if err != nil {

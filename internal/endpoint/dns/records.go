@@ -61,11 +61,29 @@ func (b *builder) addInstances(instances []client.ServiceInstance, selects func(
 			seen[endpoint{host: host}] = true
 			b.addAddress(ip.Unmap())
 		}
+		if other, ok := otherFamily(i, ip); ok && b.q.Qtype != dns.TypeSRV && !seen[endpoint{host: other.String()}] {
+			seen[endpoint{host: other.String()}] = true
+			b.addAddress(other)
+		}
 	}
 	if len(seen) == 0 && hostname != "" { // a CNAME cannot stand beside other records
 		b.addHost(hostname)
 	}
 	return len(selected) > 0
+}
+
+// otherFamily returns the second address of a dual-stack instance whose first one is ip.
+func otherFamily(i *client.ServiceInstance, ip netip.Addr) (netip.Addr, bool) {
+	tag := "lan_ipv4"
+	if ip.Unmap().Is4() {
+		tag = "lan_ipv6"
+	}
+	tagged, ok := i.Service.TaggedAddresses[tag]
+	if !ok || !ip.IsValid() {
+		return netip.Addr{}, false
+	}
+	other, err := netip.ParseAddr(tagged.Address)
+	return other.Unmap(), err == nil && other.Unmap().Is4() != ip.Unmap().Is4()
 }
 
 // mergeCopies keeps one of the instances that set the same address and port, as the

@@ -72,6 +72,7 @@ func testCatalog() fakeCatalog {
 	add("web", "10.0.0.2", 82, client.CheckWarning, client.CheckTypeTTL)
 	add("web", "10.0.0.3", 83, client.CheckCritical, client.CheckTypeTTL)
 	add("six", "fd00::1", 6, client.CheckPassing, client.CheckTypeTTL)
+	c.instances["six"][0].Service.TaggedAddresses = map[string]client.ServiceAddress{"lan_ipv4": {Address: "10.0.0.66"}, "wan_ipv4": {Address: "192.0.2.1"}}
 	add("a.b", "10.0.0.4", 1, client.CheckPassing, client.CheckTypeTTL)
 	add("db", "db.example.test", 5432, client.CheckPassing, client.CheckTypeTTL)
 	add("down", "10.0.0.5", 1, client.CheckCritical, client.CheckTypeTTL)
@@ -180,6 +181,7 @@ func TestNames(t *testing.T) {
 		"A a.b.service.consul":           "NOERROR; 10.0.0.4",
 		"AAAA web.service.consul":        "NOERROR; SOA",
 		"AAAA six.service.consul":        "NOERROR; fd00::1",
+		"A six.service.consul":           "NOERROR; 10.0.0.66",
 		"SRV web.service.consul":         srv,
 		"SRV _web._tcp.service.consul":   srv,
 		"SRV _web._tcp.consul":           srv,
