@@ -37,7 +37,7 @@ func (i *Identity) Attest(message []byte) (Attestation, error) {
 // verify attestations.
 type Verifier struct {
 	Authorities [][]byte          `json:"authorities"` // certificates of the trusted CAs, in DER
-	Revocations map[string]uint64 `json:"revocations"` // how often each node name has been revoked
+	Revocations map[string]uint64 `json:"revocations"` // the revocation count of each node name
 }
 
 // Verifier returns a snapshot of the trusted CAs and the revoked nodes.

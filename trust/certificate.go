@@ -75,7 +75,7 @@ func ReadRequest(der []byte) (*Request, error) {
 // Terms are the properties of a node certificate that the CA decides.
 type Terms struct {
 	Kind        Kind
-	Revocations uint64     // how often the node's name has been revoked so far
+	Revocations uint64     // the current revocation count of the node's name
 	Addr        netip.Addr // the node's IP address, added to the certificate; the zero value adds none
 	Names       []string   // additional host names, for clients such as browsers and curl
 	// MappedAddr is an additional IP address from which a port is mapped to the node, such as

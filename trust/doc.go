@@ -6,8 +6,8 @@
 // X.509 node certificates and short records. Every node verifies both locally, without
 // a quorum or a network connection.
 //
-//   - An [ID] is the identity in a node certificate: cluster, kind, name, and how often
-//     that name had been revoked.
+//   - An [ID] is the identity in a node certificate: cluster, kind, name, and the
+//     revocation count of that name.
 //   - An [Identity] is a node's own private key and certificate chain.
 //   - A [JoinToken] lets a machine enroll as a node. An [AccessToken] authenticates a
 //     client.

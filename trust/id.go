@@ -60,7 +60,7 @@ type ID struct {
 	Cluster     ClusterID
 	Kind        Kind
 	Name        string
-	Revocations uint64 // how often Name had been revoked when the certificate was issued
+	Revocations uint64 // the revocation count of Name when the certificate was issued
 }
 
 // SecondName returns an alias that a node may use while another live node has its name.

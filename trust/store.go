@@ -175,8 +175,8 @@ func (s *Store) signedBy(by KeyHash, about Subject, name string) *Record {
 	return s.records[at]
 }
 
-// Revocations returns how often the name has been revoked. For AboutJoins, this is the
-// Number to put in new join tokens.
+// Revocations returns the revocation count of the name, which each revocation raises. For
+// AboutJoins, this is the Number to put in new join tokens.
 func (s *Store) Revocations(about Subject, name string) uint64 {
 	if r := s.latest(about, name); r != nil {
 		return r.Revocations
@@ -194,6 +194,13 @@ func (s *Store) Change(a *Authority, stmt Statement, now time.Time) (*Record, er
 // or all join tokens. The record takes effect only when it is merged.
 func (s *Store) Revoke(a *Authority, about Subject, name string, now time.Time) (*Record, error) {
 	return s.next(a, Statement{About: about, Name: name}, 1, now)
+}
+
+// RevokeAsOf is like Revoke, but raises the count to at least the Unix time of now. The record
+// therefore also outranks the earlier revocations that this store has missed.
+func (s *Store) RevokeAsOf(a *Authority, about Subject, name string, now time.Time) (*Record, error) {
+	count, floor := s.Revocations(about, name), uint64(max(0, now.Unix()))
+	return s.next(a, Statement{About: about, Name: name}, max(count+1, floor)-count, now)
 }
 
 func (s *Store) next(a *Authority, stmt Statement, revocations uint64, now time.Time) (*Record, error) {

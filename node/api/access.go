@@ -315,7 +315,7 @@ func revoke(v *vault.Vault, about trust.Subject, name string) error {
 		if _, known := s.Client(name); about == trust.AboutClient && !known {
 			return nil, fmt.Errorf("%w: there is no client %.64q in this cluster", client.ErrNotFound, name)
 		}
-		return s.Revoke(a, about, name, v.Now())
+		return s.RevokeAsOf(a, about, name, v.Now())
 	})
 	return err
 }

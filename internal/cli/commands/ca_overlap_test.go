@@ -98,11 +98,21 @@ func TestRotationAfterLossOfItsServer(t *testing.T) {
 	}
 }
 
+func TestSimultaneousRotationsStartOne(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		one, two, _ := bed.securedTrio()
+		second := bed.command("ca", "rotate", "--renew", "--addr", two.socket()).start()
+		bed.must("ca", "rotate", "--renew", "--addr", one.socket())
+		wantResult(t, second.wait(), codeConflict, "has not been finished")
+	})
+}
+
 func TestRotationContinuesAtItsServer(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one, two, _ := bed.securedTrio()
 		bed.must("ca", "rotate", "--addr", one.socket())
 		nodetest.Settle(5 * time.Second)
+		wantResult(t, bed.meshkv("ca", "rotate", "--addr", one.socket()), codeConflict, "enroll every other node again")
 		wantResult(t, bed.meshkv("ca", "rotate", "--addr", two.socket()), codeDenied, "has replaced this server's CA")
 		one.kill()
 		two.awaitStatus("host-1", client.MemberFailed)

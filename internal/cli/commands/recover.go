@@ -167,6 +167,7 @@ func printRecoveryPlan(w io.Writer, r client.Recovery) {
 	}
 	if canRecover(r) {
 		fmt.Fprintln(w, "Acknowledged writes and lock grants that only the lost voters had will be lost. If those servers return, they delete their replicas.")
+		fmt.Fprintln(w, "Empty their data directories first: until they reach a recovered server, they can still form the old quorum.")
 		fmt.Fprintln(w, partitionWarning)
 	}
 }

@@ -174,3 +174,30 @@ func TestTokenAtOutdatedServer(t *testing.T) {
 		wantResult(t, bed.meshkv("token", "web", "--write", "net", "--addr", one.socket()), codeOK, "reaches no other")
 	})
 }
+
+func TestRevocationAtOutdatedServer(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		one, two, member := bed.securedTrio()
+		two.stop()
+		bed.must("revoke", "host-3", "--addr", one.socket())
+		member.exitCode()
+		bed.must("join-token", "--rotate", "--addr", one.socket())
+		member.rejoin(one).awaitAlive(2)
+		member.stop()
+		one.stop()
+		two.start()
+		nodetest.Settle(5 * time.Second)
+		bed.must("revoke", "host-3", "--addr", two.socket())
+		bed.must("join-token", "--rotate", "--addr", two.socket())
+		one.start().awaitAlive(2)
+		nodetest.Settle(5 * time.Second)
+
+		if bed.newAgent("host-4", member.join...).tryStart() {
+			t.Error("the voided join token admits a node")
+		}
+		member.join = []string{one.bind}
+		if member.tryStart(); member.exitCode() == codeOK {
+			t.Error("the revoked node exits with code 0")
+		}
+	})
+}

@@ -103,7 +103,7 @@ func (m *Manager) evict(ctx context.Context, member *peers.Member) bool {
 	return true
 }
 
-// revocations returns how often each node name has been revoked.
+// revocations returns the revocation count of each node name.
 func (m *Manager) revocations() map[string]uint64 {
 	counts := make(map[string]uint64)
 	m.vault.Trust(func(store *trust.Store) {

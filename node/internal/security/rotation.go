@@ -6,16 +6,24 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/fanout"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 
-// maxCertificateProbes limits how many members are asked for their certificate concurrently.
-const maxCertificateProbes = 16
+const (
+	// maxCertificateProbes limits how many members are asked for their certificate concurrently.
+	maxCertificateProbes = 16
+	// rotationStagger separates the servers that are asked to start a rotation at once, as by a
+	// playbook. The first one's records then reach the others, which refuse.
+	rotationStagger = time.Second
+	maxServerRank   = 6
+)
 
 // RotateCA executes one step of a CA rotation: client.AuthorityRenew or
 // client.AuthorityReplace creates the new CA, and client.AuthorityFinish retires the old one.
@@ -29,11 +37,16 @@ func (m *Manager) RotateCA(ctx context.Context, step string) error {
 // startRotation creates the new CA. The argument compromised is true if the old CA's
 // key may have been stolen.
 func (m *Manager) startRotation(ctx context.Context, compromised bool) error {
-	err := m.checkNoOtherRotation(ctx)
+	err := wait.Sleep(ctx, time.Duration(m.serverRank())*rotationStagger)
+	if err == nil {
+		err = m.checkNoOtherRotation(ctx)
+	}
 	if err == nil {
 		err = m.vault.Succeed(compromised)
 	}
 	switch {
+	case errors.Is(err, trust.ErrUnfinished) && m.isReplacing():
+		return fmt.Errorf("%w: %w; enroll every other node again with a new join token, until 'meshkv status' lists none, and only then run 'meshkv ca rotate --finish', which locks out the rest", client.ErrConflict, err)
 	case errors.Is(err, trust.ErrUnfinished):
 		return fmt.Errorf("%w: %w; run 'meshkv ca rotate --finish' first", client.ErrConflict, err)
 	case errors.Is(err, trust.ErrNoSuccessor) && compromised: // do not suggest 'ca extend' here, because that keeps the stolen key
@@ -46,6 +59,22 @@ func (m *Manager) startRotation(ctx context.Context, compromised bool) error {
 	}
 	m.cluster.Logger.Info("created a new CA", "authority", m.vault.Authority().Hash.String())
 	return m.vault.Sign(m.vault.Identity().Terms().Addr) // switch this server to the new CA now, because joining nodes will verify it against that CA
+}
+
+// serverRank returns the number of live servers whose names sort before this one's, up to maxServerRank.
+func (m *Manager) serverRank() (rank int) {
+	for _, member := range m.cluster.Directory.View().Others() {
+		if member.IsServer() && member.Alive() && member.Name < m.vault.ID().Name {
+			rank++
+		}
+	}
+	return min(rank, maxServerRank)
+}
+
+// isReplacing reports whether this server's CA is the replacement of a compromised one.
+func (m *Manager) isReplacing() bool {
+	ca := m.vault.Authority()
+	return ca != nil && ca.Apart()
 }
 
 // checkNoOtherRotation fails if a live server may have a newer CA than this one. Otherwise the
