@@ -89,7 +89,8 @@ type Config struct {
 	// An entry of the form TOKEN@HOST, with a join token and an optional port, enrolls
 	// the node in a secured cluster. Start then blocks for up to 2 minutes while it
 	// requests a certificate from HOST, or else from the entries that follow. The join token
-	// determines whether this node becomes a server. It is ignored once the node has a certificate.
+	// determines whether this node becomes a server. It is ignored once the node has a certificate,
+	// unless it is from a newer CA than that certificate.
 	Join []string
 	// Seeds, if not nil, returns more seeds as HOST or HOST:PORT, for example from a service
 	// registry. The result may include this node. The node calls Seeds every 2 s while it has no

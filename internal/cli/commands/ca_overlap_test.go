@@ -46,6 +46,10 @@ func TestOverlappingRotations(t *testing.T) {
 				wantResult(t, bed.meshkv(finish...), codeConflict, "host-2", "join token from this server")
 
 				two.stop()
+				two.join = []string{one.joinLine("--server", "--valid", "1s")}
+				nodetest.Settle(time.Hour)
+				two.start().awaitAlive(3) // an expired token does not keep the node from starting
+				two.stop()
 				if finishFirst {
 					one.awaitStatus("host-2", client.MemberFailed)
 					bed.must(finish...)

@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
+	"github.com/meshkv/meshkv/trust/join"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 
@@ -290,15 +291,31 @@ func (p *Plan) isClusterCA(ca trust.KeyHash) (known bool) {
 	return known
 }
 
-// hasReplacementCA reports whether the configured CA or join token is from a CA that replaces the
-// one of the stored certificate. A renewal may not reach that CA: the old one may be compromised or
-// retired, or two rotations may overlap.
-func (p *Plan) hasReplacementCA() bool {
+// hasReplacementCA reports whether the stored certificate is from a compromised CA, and the
+// configured CA or join token is from the CA that replaced it.
+func (p *Plan) hasReplacementCA() (replaced bool) {
 	own := p.stored.Identity()
 	if p.authority != nil {
 		return p.authority.Apart() && !own.Knows(p.authority.Hash)
 	}
-	return p.hasToken() && !own.Knows(p.token.Authority)
+	p.stored.Trust(func(s *trust.Store) { replaced = s.Replaced(trust.HashOf(own.Authority())) })
+	return replaced && p.hasToken() && !own.Knows(p.token.Authority)
+}
+
+// enrollWithNewerCA replaces a usable certificate if the join token is from a newer CA. A renewal cannot
+// reach that CA if the old one is retired, or if two rotations overlap. On failure, it returns nil.
+func (p *Plan) enrollWithNewerCA(ctx context.Context, o Options) *join.Welcome {
+	if own := p.stored.Identity(); !p.hasToken() || p.token.Kind != own.Kind || own.Knows(p.token.Authority) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, nameReleaseTimeout)
+	defer cancel()
+	w, err := p.enrollOnce(ctx, o, join.Join)
+	if err != nil {
+		o.Logger.Warn("the join token is from a newer CA, but enrolling with it has failed; starting with the stored certificate", "err", err)
+		return nil
+	}
+	return w
 }
 
 // newerAuthority returns the CA with which a server whose certificate has expired signs a
@@ -358,6 +375,10 @@ func (p *Plan) prepareAuthority(now time.Time) (err error) {
 func (p *Plan) execute(ctx context.Context, o Options) (v *vault.Vault, err error) {
 	switch p.Method {
 	case MethodStored:
+		if w := p.enrollWithNewerCA(ctx, o); w != nil {
+			v, err = vault.Keep(p.dir, w, o.Now)
+			break
+		}
 		if v = p.stored; p.dir != "" { // read it again, now that the directory is locked
 			v, err = vault.Open(p.dir, o.Now)
 		}
