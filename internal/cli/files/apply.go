@@ -25,7 +25,7 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 	// A return to the files that ran here before needs no node and no check. They also stay if
 	// their reload fails, as it does if the rejected push has made the service exit.
 	returning := p.ID == "" || p.ID == state.Fallback.ID && s.dir.Has(p.ID)
-	if s.Once && s.Reload == nil && s.dir.Refused(p.ID) { // nothing would notice that the service fails again
+	if !returning && s.Once && s.Reload == nil && s.dir.Refused(p.ID) { // nothing would notice that the service fails again
 		return errors.New("its reload has failed on this host before; only a sync with --reload tries it again")
 	}
 	if !returning {
@@ -44,7 +44,7 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 	if s.reloadErr = s.reload(ctx); s.reloadErr != nil && !returning {
 		cause := fmt.Errorf("the reload failed: %w", s.reloadErr)
 		err := s.revert(ctx)
-		if err == nil && s.reloadErr == nil {
+		if err == nil && s.reloadErr == nil && p.State == plan.Complete {
 			s.note("record the failed reload", s.dir.MarkRefused(p.ID))
 		}
 		return harmError{errors.Join(cause, err)}

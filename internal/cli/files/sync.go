@@ -216,6 +216,16 @@ func (s *syncer) disconnect() {
 	}
 }
 
+// checkNotAhead fails if the live push is newer than all complete ones that the node has.
+func (s *syncer) checkNotAhead(stored plan.History) error {
+	live := s.dir.State().Live
+	current, pushed := stored.Current()
+	if _, known := stored.Find(live.ID); known || !pushed || !s.informed || live.State != plan.Complete || current.Compare(live) > 0 {
+		return nil
+	}
+	return fmt.Errorf("the node lacks push %s, which this host keeps because it is newer; if a restore has lost it, push the directory again", live.ID)
+}
+
 // refresh returns all known pushes, and saves the newest records of those on the disk.
 func (s *syncer) refresh() (history plan.History, err error) {
 	old := s.dir.State()
@@ -224,11 +234,7 @@ func (s *syncer) refresh() (history plan.History, err error) {
 		state.Host = s.conn.host
 		history, err = s.conn.decodePushes(s.conn.pushes.Range(""))
 	}
-	if current, ok := history.Current(); err == nil && ok && s.informed && old.Live.State == plan.Complete && current.Compare(old.Live) < 0 {
-		if _, known := history.Find(old.Live.ID); !known {
-			err = fmt.Errorf("the node lacks push %s, which this host keeps because it is newer; if a restore has lost it, push the directory again", old.Live.ID)
-		}
-	}
+	s.note("apply the current push", s.checkNotAhead(history))
 	history = plan.Merge(history, slices.DeleteFunc([]plan.Push{old.Live, old.Fallback}, func(p plan.Push) bool { return p.ID == "" }))
 	state.Live, _ = history.Find(old.Live.ID)
 	state.Fallback, _ = history.Find(old.Fallback.ID)

@@ -3,7 +3,7 @@ package livedir
 const (
 	// needsReloadPath is an empty file in the store, which exists while a reload is due.
 	needsReloadPath = "needs_reload"
-	// refusedPath is a file in the store with the ID of the last push that the service has refused.
+	// refusedPath is a file in the store with the ID of the last complete push that the service has refused.
 	refusedPath = "refused"
 )
 
