@@ -94,7 +94,7 @@ func mergePools(ctx context.Context, t *bulk.Target, o *ApplyOptions) (counts Po
 		load = loadPool
 	}
 	var existing map[string]Pool
-	if o.KeepBounds && !o.DryRun && t.Strong != nil {
+	if o.KeepBounds && t.Strong != nil {
 		if existing, err = poolBounds(ctx, t); err != nil {
 			return counts, err
 		}
@@ -107,6 +107,10 @@ func mergePools(ctx context.Context, t *bulk.Target, o *ApplyOptions) (counts Po
 		if string(pool.Name) != name {
 			name = string(pool.Name)
 			counts.Pools++
+			if have, ok := existing[name]; ok && (pool.First < have.First || pool.Last > have.Last) {
+				t.Conn.Notef("warning: the pool %s of %s keeps its range %d to %d, but was saved with %d to %d; if clients may hold the numbers outside it, widen it with 'meshkv pool KS/POOL define', and repeat the restore",
+					display.Printable(name), t.Name(), have.First, have.Last, pool.First, pool.Last)
+			}
 		}
 		found := len(pool.Blocks)
 		if !o.DryRun {

@@ -417,6 +417,7 @@ func TestRestoreOfMissingKeysKeepsTheRangeOfAPool(t *testing.T) {
 		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}, t.TempDir()+"/backup"
 		s.do("keyspace create p --mode strong", "pool p/east define 1 100", "pool p/east alloc --at 7", "pool p/east alloc --at 51", "backup --keyspaces p "+file)
 		s.do("keyspace rm p --yes", "keyspace create p --mode strong", "pool p/east define 51 100")
+		s.expect("restore --wins missing --dry-run "+file, codeOK, "keeps its range 51 to 100, but was saved with 1 to 100")
 		s.expect("restore --wins missing "+file, codeOK, "1 block NOT restored")
 		s.expect("pool p/east alloc", codeOK, `^52\b`)
 	})
