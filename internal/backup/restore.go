@@ -181,6 +181,26 @@ func (r *Restore) Run(ctx context.Context, c *bulk.Conn) (*Report, error) {
 	return r.report, nil
 }
 
+// checkReady warns if the node may not have caught up with the cluster. It fails if WinsMissing would
+// then take an eventual keyspace that has not arrived for missing.
+func checkReady(ctx context.Context, c *bulk.Conn, all []*keyspaceRestore) error {
+	for _, k := range all {
+		if k.opts.Wins != WinsMissing || k.report.State != StateNew || k.report.Mode == client.StrongMode {
+			continue
+		}
+		st, err := c.Status(ctx)
+		if err != nil || st.Ready {
+			return err
+		}
+		return fmt.Errorf("%w: the node is not ready, so it cannot tell which keys of %s are missing: %s; wait for the other nodes, or, if their data is lost too, use %s",
+			client.ErrJoining, k.report.Name, display.Printable(strings.Join(st.NotReady, ", ")), k.opts.Names.WinsBackup)
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	return warnIfNotReady(ctx, c, "the restore may hide newer values that only other nodes have")
+}
+
 func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	o := &r.opts
 	all := make([]*keyspaceRestore, len(r.parts))
@@ -198,10 +218,8 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	if len(occupied) > 0 && o.Wins == "" {
 		return errOccupied(strings.Join(occupied, ", "), &o.Names)
 	}
-	if len(all) > 0 {
-		if err := warnIfNotReady(ctx, c, "the restore may hide newer values that only other nodes have"); err != nil {
-			return err
-		}
+	if err := checkReady(ctx, c, all); err != nil {
+		return err
 	}
 	// Two steps require admin permission: raising the revision counters (a new epoch), and
 	// restoring permissions and revocations. In a new cluster both steps are essential, so

@@ -246,6 +246,12 @@ func unfinished(have, want *KeyState) (missing []element, certain bool) {
 	return missing, evidence >= minEvidence && mismatches <= evidence/8
 }
 
+// hasElementsOf reports whether k has an element at each path at which want has one.
+func (k *KeyState) hasElementsOf(want *KeyState) bool {
+	present := k.elements()
+	return !slices.ContainsFunc(want.elements(), func(e element) bool { return !contains(present, e) })
+}
+
 // IsPartOf reports whether k is certainly what an interrupted repair has left of the large key want.
 func (k *KeyState) IsPartOf(want *KeyState) bool {
 	_, certain := unfinished(k, want)

@@ -109,16 +109,16 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	return nil
 }
 
-// maybeUnfinished is the reason for keeping a large key that an interrupted repair may have left.
-const maybeUnfinished undo.Reason = "it lacks some of the saved elements; if an interrupted restore has left it so, --wins backup completes it"
+// lacksElements is the reason for keeping a set or map that an interrupted repair or a damaged disk may have left incomplete.
+const lacksElements undo.Reason = "it lacks some of the saved elements; if nobody has removed them, compare it with the copy that --as restores, or use --wins backup"
 
 // keepOrFinish leaves an existing key alone, unless an interrupted repair has written only a part of it.
 func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
 	missing, certain := unfinished(have, want)
 	if !certain {
 		w := &repair.Write{Key: want.Key}
-		if len(missing) > 0 {
-			w.Skipped = maybeUnfinished
+		if have.Kind == want.Kind && !have.hasElementsOf(want) {
+			w.Skipped = lacksElements
 		}
 		m.count(w)
 		return nil

@@ -412,6 +412,17 @@ func TestRestoreAnnouncesSettings(t *testing.T) {
 	})
 }
 
+func TestRestoreOfMissingKeysNamesIncompleteMap(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()+"/backup"
+		s.do("set add ks/grown a", "map put ks/damaged a 1", "map put ks/damaged b 2", "backup --keyspaces ks "+file)
+		s.do("set add ks/grown b", "map rm ks/damaged b")
+		if r := s.expect("restore --wins missing "+file, codeOK, "damaged.*lacks some of the saved elements"); strings.Contains(r.stdout+r.stderr, "grown") {
+			t.Errorf("a complete set is listed: %+v", r)
+		}
+	})
+}
+
 func TestRestoreOfMissingKeysKeepsTheRangeOfAPool(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}, t.TempDir()+"/backup"
@@ -434,5 +445,6 @@ func TestBackupAndRestoreWarnAtNodeThatIsNotReady(t *testing.T) {
 		all[1].Start()
 		s.expect("backup --keyspaces ks "+file, codeOK, "not ready, so the backup may lack recent writes")
 		s.expect("restore --wins missing "+file, codeOK, "not ready, so the restore may hide newer values")
+		s.expect("restore --wins missing --keyspaces ks --as other "+file, codeUnavailable, "cannot tell which keys of other are missing")
 	})
 }
