@@ -48,13 +48,17 @@ type Entry struct {
 type Catalog struct {
 	Entries []Entry // all instances, except those of the service consul
 	Members []consulclient.Member
+	// TLSForChecks means that the checks of the agent use its CA and its certificate.
+	TLSForChecks bool
 }
 
 // ReadCatalog reads Consul's catalog, and fails if the token may read only a part of it.
 func ReadCatalog(ctx context.Context, c *consulclient.Client) (catalog Catalog, err error) {
-	if _, err := c.Verify(ctx); err != nil {
+	agent, err := c.Verify(ctx)
+	if err != nil {
 		return catalog, err
 	}
+	catalog.TLSForChecks = agent.DebugConfig.EnableAgentTLSForChecks
 	var names map[string][]string
 	if err := c.Get(ctx, "catalog/services", "", &names); err != nil {
 		return catalog, err
@@ -132,6 +136,9 @@ func Services(consul Catalog, meshkv client.ServiceResult) Report {
 	}
 	if len(c.overridden) > 0 {
 		c.Notes = append(c.Notes, "with enable_tag_override, a changed tag reaches meshkv only when Consul's agent syncs, and a move brings back the registered tags of "+list(c.overridden))
+	}
+	if consul.TLSForChecks {
+		c.Notes = append(c.Notes, "with enable_agent_tls_for_checks, a moved HTTPS or gRPC check fails unless the system trusts its CA, because meshkv's checks use only the system's CAs, and no client certificate")
 	}
 	var unseen []string
 	for _, m := range consul.Members {

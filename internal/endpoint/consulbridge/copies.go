@@ -2,15 +2,14 @@ package consulbridge
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
@@ -20,7 +19,7 @@ const (
 	// copyPrefix starts the ID of a copy. Consul has no conditional writes for services, so only an ID of
 	// its own keeps the bridge from replacing or deregistering what an application has just registered.
 	copyPrefix = "meshkv:"
-	// CopyMark is the key in a copy's metadata whose value is a hash of the definition.
+	// CopyMark is the key in a copy's metadata whose value is a hash of the definition and the token.
 	CopyMark = "meshkv_copy"
 
 	// ExportOption is a key in an instance's metadata. With the value "false", the instance gets no copy.
@@ -46,8 +45,9 @@ func IsExported(in *client.ServiceInstance) bool {
 	return !IsBridged(in) && !strings.EqualFold(in.Service.Name, "consul") && in.Service.Meta[ExportOption] != "false"
 }
 
-// copyOf returns the registration of an instance at Consul.
-func copyOf(in *client.ServiceInstance) consulclient.Registration {
+// copyOf returns the registration of an instance at Consul. Its mark depends on the token, because Consul's agent
+// syncs a service with the token that has registered it, which a rotation deletes.
+func copyOf(in *client.ServiceInstance, token string) consulclient.Registration {
 	s := &in.Service
 	r := consulclient.Registration{Name: s.Name, Service: consulclient.Service{
 		ID: CopyID(s.ID), Tags: s.Tags, Address: in.Host(), Port: s.Port, Meta: make(map[string]string), Weights: s.Weights,
@@ -55,7 +55,8 @@ func copyOf(in *client.ServiceInstance) consulclient.Registration {
 	}}
 	maps.Copy(r.Meta, s.Meta)
 	text, _ := json.Marshal(r) // a registration always marshals
-	r.Meta[CopyMark] = strconv.FormatUint(xxhash.Sum64(text), 16)
+	sum := sha256.Sum256(append(text, token...))
+	r.Meta[CopyMark] = hex.EncodeToString(sum[:8])
 	r.Check = consulclient.TTLCheck{
 		CheckID: "service:" + r.ID, Name: "Health in meshkv", Status: in.Status, TTL: copyTTL.String(), DeregisterCriticalServiceAfter: copyLifetime.String(),
 	}
@@ -71,7 +72,7 @@ type copyPlan struct {
 }
 
 // planCopies compares the node's instances with a snapshot. An instance that is also registered at Consul gets no copy.
-func planCopies(instances []client.ServiceInstance, s snapshot) (p copyPlan) {
+func planCopies(instances []client.ServiceInstance, s snapshot, token string) (p copyPlan) {
 	wanted := make(map[string]bool)
 	for i := range instances {
 		in := &instances[i]
@@ -84,7 +85,7 @@ func planCopies(instances []client.ServiceInstance, s snapshot) (p copyPlan) {
 			}
 			continue
 		}
-		r := copyOf(in)
+		r := copyOf(in, token)
 		have, exists := s.services[r.ID]
 		check, hasCheck := s.checks[r.Check.CheckID]
 		if _, drained := s.checks["_service_maintenance:"+r.ID]; drained && in.Status != client.CheckCritical {

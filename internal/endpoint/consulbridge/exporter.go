@@ -81,7 +81,11 @@ func (e *Exporter) plan(ctx context.Context) (p copyPlan, err error) {
 	if err != nil {
 		return p, err
 	}
-	p = planCopies(local.Instances, s)
+	token, err := e.consul.Token()
+	if err != nil {
+		return p, err
+	}
+	p = planCopies(local.Instances, s, token)
 	if slices.ContainsFunc(p.register, func(r consulclient.Registration) bool { return !e.writes[r.ID].failedRecently() }) {
 		_, err = e.consul.Verify(ctx) // the ACLs may hide a registration that needs no copy
 	}

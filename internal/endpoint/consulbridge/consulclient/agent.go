@@ -61,6 +61,8 @@ type Agent struct {
 	DebugConfig struct {
 		DNSDomain      string
 		DNSOnlyPassing *bool
+
+		EnableAgentTLSForChecks bool
 	}
 }
 
