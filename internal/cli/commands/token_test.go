@@ -196,7 +196,8 @@ func TestRevocationAtOutdatedServer(t *testing.T) {
 			t.Error("the voided join token admits a node")
 		}
 		member.join = []string{one.bind}
-		if member.tryStart(); member.exitCode() == codeOK {
+		member.tryStart()
+		if member.exitCode() == codeOK {
 			t.Error("the revoked node exits with code 0")
 		}
 	})
