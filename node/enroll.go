@@ -85,7 +85,9 @@ func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 	}
 	defer lock.Close()
 
-	m, err := cfg.openSecurity(ctx, plan, first)
+	opts := cfg.securityOptions()
+	opts.First, opts.MustEnroll = first, true
+	m, err := cfg.openSecurity(ctx, plan, opts)
 	if err != nil {
 		return Enrollment{}, err
 	}

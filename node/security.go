@@ -155,11 +155,9 @@ func (c *Config) signsWithoutServing() bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// openSecurity obtains the node's certificate. Before it creates a CA, it also looks for an
+// openSecurity obtains the node's certificate with the options o. Before it creates a CA, it also looks for an
 // existing cluster at the addresses from Config.Seeds.
-func (c Config) openSecurity(ctx context.Context, plan *security.Plan, first bool) (_ *security.Credentials, err error) {
-	o := c.securityOptions()
-	o.First = first
+func (c Config) openSecurity(ctx context.Context, plan *security.Plan, o security.Options) (_ *security.Credentials, err error) {
 	if plan.Method == security.MethodInit {
 		if o.Join, err = c.currentSeeds(ctx); err != nil {
 			return nil, fmt.Errorf("look for an existing cluster before creating a CA: %w", err)

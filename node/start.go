@@ -182,7 +182,7 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 	if plan.Method == security.MethodEnroll {
 		n.serve.listener.SetActivity("waiting for a server to enroll it")
 	}
-	if n.credentials, err = cfg.openSecurity(ctx, plan, false); err != nil {
+	if n.credentials, err = cfg.openSecurity(ctx, plan, cfg.securityOptions()); err != nil {
 		return nil, err
 	}
 	n.serve.listener.SetActivity(loadingData)

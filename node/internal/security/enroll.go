@@ -80,7 +80,7 @@ func (p *Plan) enroll(parent context.Context, o Options) (*join.Welcome, error) 
 				}
 			}
 		}
-		if err == nil || isPermanent(err) {
+		if err == nil || isPermanent(err) || p.mayKeepStored(o) {
 			return w, explainRejection(err, o.Name)
 		}
 		if !warned {

@@ -19,7 +19,6 @@ import (
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
-	"github.com/meshkv/meshkv/trust/join"
 	"github.com/meshkv/meshkv/trust/vault"
 )
 
@@ -33,6 +32,7 @@ type Options struct {
 	Init          bool     // create a CA unless the node has a certificate
 	AuthorityFile string   // file with the key and certificate of an existing CA
 	First         bool     // a new node with AuthorityFile creates the first Raft group, as with Init
+	MustEnroll    bool     // a failed enrollment is an error even if the stored certificate is usable
 	CertNames     []string // additional host names for a server's certificate
 	Server        bool     // the node is configured as a server
 	Permissive    bool     // the node also accepts unencrypted connections
@@ -75,6 +75,7 @@ type Plan struct {
 	authority  *trust.Authority // CA to sign with; nil if the node has none
 	token      trust.JoinToken  // zero if Options.Join has none
 	tokenHosts []string         // the HOST parts of TOKEN@HOST, with ports
+	optional   bool             // the stored certificate is usable although Method is MethodEnroll
 	startsOver bool             // the contents of dir must be archived before the new certificate is stored
 }
 
@@ -272,6 +273,10 @@ func (p *Plan) chooseOnRestart(o Options) (Method, error) {
 		return MethodEnroll, nil
 	case unusable != nil:
 		return MethodNone, fmt.Errorf("%w: join again with --join TOKEN@HOST; %s", unusable, tokenAdvice)
+	case p.hasToken() && p.token.Kind == id.Kind && !p.stored.Identity().Knows(p.token.Authority):
+		// A renewal cannot reach the token's newer CA if the old one is retired, or if two rotations overlap.
+		p.optional = true
+		return MethodEnroll, nil
 	}
 	return MethodStored, nil
 }
@@ -300,22 +305,6 @@ func (p *Plan) hasReplacementCA() (replaced bool) {
 	}
 	p.stored.Trust(func(s *trust.Store) { replaced = s.Replaced(trust.HashOf(own.Authority())) })
 	return replaced && p.hasToken() && !own.Knows(p.token.Authority)
-}
-
-// enrollWithNewerCA replaces a usable certificate if the join token is from a newer CA. A renewal cannot
-// reach that CA if the old one is retired, or if two rotations overlap. On failure, it returns nil.
-func (p *Plan) enrollWithNewerCA(ctx context.Context, o Options) *join.Welcome {
-	if own := p.stored.Identity(); !p.hasToken() || p.token.Kind != own.Kind || own.Knows(p.token.Authority) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, nameReleaseTimeout)
-	defer cancel()
-	w, err := p.enrollOnce(ctx, o, join.Join)
-	if err != nil {
-		o.Logger.Warn("the join token is from a newer CA, but enrolling with it has failed; starting with the stored certificate", "err", err)
-		return nil
-	}
-	return w
 }
 
 // newerAuthority returns the CA with which a server whose certificate has expired signs a
@@ -371,14 +360,13 @@ func (p *Plan) prepareAuthority(now time.Time) (err error) {
 	return nil
 }
 
+// mayKeepStored reports whether the node starts even if its enrollment fails.
+func (p *Plan) mayKeepStored(o Options) bool { return p.optional && !o.MustEnroll }
+
 // execute obtains the certificate. It returns a nil vault for MethodNone.
 func (p *Plan) execute(ctx context.Context, o Options) (v *vault.Vault, err error) {
 	switch p.Method {
 	case MethodStored:
-		if w := p.enrollWithNewerCA(ctx, o); w != nil {
-			v, err = vault.Keep(p.dir, w, o.Now)
-			break
-		}
 		if v = p.stored; p.dir != "" { // read it again, now that the directory is locked
 			v, err = vault.Open(p.dir, o.Now)
 		}
@@ -398,6 +386,11 @@ func (p *Plan) execute(ctx context.Context, o Options) (v *vault.Vault, err erro
 		v, err = sign(p.dir, p.authority, o.Name, netip.Addr{}, o.Now)
 	case MethodEnroll:
 		w, enrollErr := p.enroll(ctx, o)
+		if enrollErr != nil && p.mayKeepStored(o) && ctx.Err() == nil {
+			o.Logger.Warn("the join token is from a newer CA, but enrolling with it has failed; starting with the stored certificate", "err", enrollErr)
+			p.Method = MethodStored
+			return p.execute(ctx, o)
+		}
 		if enrollErr != nil {
 			return nil, enrollErr
 		}
