@@ -234,7 +234,9 @@ func (s *syncer) refresh() (history plan.History, err error) {
 		state.Host = s.conn.host
 		history, err = s.conn.decodePushes(s.conn.pushes.Range(""))
 	}
-	s.note("apply the current push", s.checkNotAhead(history))
+	if err == nil {
+		s.note("apply the current push", s.checkNotAhead(history))
+	}
 	history = plan.Merge(history, slices.DeleteFunc([]plan.Push{old.Live, old.Fallback}, func(p plan.Push) bool { return p.ID == "" }))
 	state.Live, _ = history.Find(old.Live.ID)
 	state.Fallback, _ = history.Find(old.Fallback.ID)
