@@ -182,23 +182,25 @@ func (r *Restore) Run(ctx context.Context, c *bulk.Conn) (*Report, error) {
 }
 
 // checkReady warns if the node may not have caught up with the cluster. It fails if WinsMissing would
-// then take an eventual keyspace that has not arrived for missing.
+// take the keys of an eventual keyspace for missing, because they have never arrived.
 func checkReady(ctx context.Context, c *bulk.Conn, all []*keyspaceRestore) error {
-	for _, k := range all {
-		if k.opts.Wins != WinsMissing || k.report.State != StateNew || k.report.Mode == client.StrongMode {
-			continue
-		}
-		st, err := c.Status(ctx)
-		if err != nil || st.Ready {
-			return err
-		}
-		return fmt.Errorf("%w: the node is not ready, so it cannot tell which keys of %s are missing: %s; wait for the other nodes, or, if their data is lost too, use %s",
-			client.ErrJoining, k.report.Name, display.Printable(strings.Join(st.NotReady, ", ")), k.opts.Names.WinsBackup)
-	}
 	if len(all) == 0 {
 		return nil
 	}
-	return warnIfNotReady(ctx, c, "the restore may hide newer values that only other nodes have")
+	st, err := c.Status(ctx)
+	if err != nil || st.Ready {
+		return err
+	}
+	reasons := display.Printable(strings.Join(st.NotReady, ", "))
+	for _, k := range all {
+		unheardOf := k.report.State == StateNew && len(st.Seeds) > 0 && len(st.Links) == 0
+		joining := slices.ContainsFunc(st.Keyspaces, func(ks client.KeyspaceStatus) bool { return ks.Name == k.report.Name && ks.Joining })
+		if k.opts.Wins == WinsMissing && k.report.Mode != client.StrongMode && (unheardOf || joining) {
+			return fmt.Errorf("%w: the node cannot tell which keys of %s are missing: %s; wait until it is ready, or use another node", client.ErrJoining, k.report.Name, reasons)
+		}
+	}
+	c.Notef("warning: the node is not ready, so the restore may hide newer values that only other nodes have: %s", reasons)
+	return nil
 }
 
 func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {

@@ -57,7 +57,7 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 		if len(unreachable) > 0 && (incomplete || len(only) == 0) {
 			c.Notef("unreachable members: %s. Keyspaces that only they replicate are left out", display.Printable(strings.Join(unreachable, ", ")))
 		}
-	} else if err := warnIfNotReady(ctx, c, "the backup may lack recent writes"); err != nil {
+	} else if err := warnIfNotReady(ctx, c); err != nil {
 		return nil, err
 	}
 	if i := missing(); i >= 0 {
@@ -70,11 +70,11 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 	return all, nil
 }
 
-// warnIfNotReady prints the consequence if the node may not have caught up with the cluster.
-func warnIfNotReady(ctx context.Context, c *bulk.Conn, consequence string) error {
+// warnIfNotReady warns if the node may not have caught up with the cluster.
+func warnIfNotReady(ctx context.Context, c *bulk.Conn) error {
 	st, err := c.Status(ctx)
 	if err == nil && !st.Ready {
-		c.Notef("warning: the node is not ready, so %s: %s", consequence, display.Printable(strings.Join(st.NotReady, ", ")))
+		c.Notef("warning: the node is not ready, so the backup may lack recent writes: %s", display.Printable(strings.Join(st.NotReady, ", ")))
 	}
 	return err
 }

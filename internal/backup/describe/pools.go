@@ -112,14 +112,13 @@ func mergePools(ctx context.Context, t *bulk.Target, o *ApplyOptions) (counts Po
 					display.Printable(name), t.Name(), have.First, have.Last, pool.First, pool.Last)
 			}
 		}
+		saved := len(pool.Blocks)
+		if bounds, ok := existing[name]; ok {
+			pool = pool.within(bounds)
+		}
 		found := len(pool.Blocks)
 		if !o.DryRun {
-			if bounds, ok := existing[name]; ok {
-				err = load(ctx, t, pool.within(bounds))
-			} else {
-				err = load(ctx, t, pool)
-			}
-			if err == nil {
+			if err = load(ctx, t, pool); err == nil {
 				found, err = countPresent(ctx, t, pool, o.KeepTokens)
 			}
 		}
@@ -127,7 +126,7 @@ func mergePools(ctx context.Context, t *bulk.Target, o *ApplyOptions) (counts Po
 			return counts, fmt.Errorf("pool %s: %w", display.Printable(name), err)
 		}
 		counts.Blocks += found
-		counts.InUse += len(pool.Blocks) - found
+		counts.InUse += saved - found
 	}
 	return counts, nil
 }

@@ -445,6 +445,12 @@ func TestBackupAndRestoreWarnAtNodeThatIsNotReady(t *testing.T) {
 		all[1].Start()
 		s.expect("backup --keyspaces ks "+file, codeOK, "not ready, so the backup may lack recent writes")
 		s.expect("restore --wins missing "+file, codeOK, "not ready, so the restore may hide newer values")
-		s.expect("restore --wins missing --keyspaces ks --as other "+file, codeUnavailable, "cannot tell which keys of other are missing")
+
+		all[1].Stop()
+		fresh := shell{bed, bed.cluster.Start(node.Config{Name: "fresh", Join: []string{all[0].Host.Addr(7950)}})}
+		nodetest.Settle(time.Minute)
+		fresh.expect("restore --wins missing "+file, codeUnavailable, "cannot tell which keys of ks are missing")
+		fresh.do("put ks/other 1")
+		fresh.expect("restore --wins missing "+file, codeUnavailable, "cannot tell which keys of ks are missing")
 	})
 }
