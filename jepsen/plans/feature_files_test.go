@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -151,6 +152,7 @@ func (r *faultRun) pushBad(at *managedNode, args []string, contents string) {
 
 // syncFiles calls the package behind "files sync", because a real check or reload would stop virtual time.
 func (r *faultRun) syncFiles(ctx context.Context, h *host, copies bool) {
+	var reloads atomic.Int64
 	var restarts sync.WaitGroup
 	defer restarts.Wait()
 	source, _ := files.ParseAddress(filesAddress) // a valid constant
@@ -174,11 +176,14 @@ func (r *faultRun) syncFiles(ctx context.Context, h *host, copies bool) {
 				return errors.New("cannot bind")
 			}
 			broken, slow := strings.Contains(text, string(operator.Broken)), strings.Contains(text, string(operator.Slow))
+			reload := reloads.Add(1)
 			h.site.setRunning(!broken && !slow)
 			if slow {
 				restarts.Go(func() {
 					time.Sleep(restartTime)
-					h.site.setRunning(true)
+					if reloads.Load() == reload { // a later file may be broken
+						h.site.setRunning(true)
+					}
 				})
 			}
 			return err
