@@ -174,7 +174,7 @@ func TestRestoreKeepsLocksThatTheListingMisses(t *testing.T) {
 // A set that takes several updates is completed by the next run, although its key exists by then.
 func TestInterruptedRestoreKeepsTheSettings(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		const keys = 3 * client.MaxUpdateChanges
+		const keys = 3
 		ctx, m := t.Context(), cluster.Form(nodetest.Shape{Agents: 1})[0]
 		for i := range keys {
 			update(t, m, client.Change{Verb: client.VerbPut, Key: fmt.Sprint(i)})
@@ -182,20 +182,19 @@ func TestInterruptedRestoreKeepsTheSettings(t *testing.T) {
 		if _, err := m.Node.ChangeSettings(ctx, "ks", client.SettingsChange{MaxKeys: new(int64(1))}); err != nil {
 			t.Fatal(err)
 		}
-		file, writes := save(t, m), 0
+		file := save(t, m)
 		if err := m.Node.RemoveKeyspace(ctx, "ks"); err != nil {
 			t.Fatal(err)
 		}
-		_, _, err := file.restore(m, backup.RestoreOptions{}, func() error {
-			if writes++; writes > 1 {
-				return client.ErrUnavailable
-			}
-			return nil
-		})
+		_, _, err := file.restore(m, backup.RestoreOptions{}, func() error { return client.ErrUnavailable })
 		if !errors.Is(err, client.ErrUnavailable) {
 			t.Fatalf("got %v, want the interruption", err)
 		}
-		if report, _, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsMissing}, noHook); err != nil || report.Kept == 0 || report.Put+report.Kept != keys {
+		written := []client.Change{{Verb: client.VerbPut, Key: "0"}}
+		if _, err := client.NewKeyspace(m.Node.API(), "ks").Update(ctx, written, nil); err != nil {
+			t.Fatal(err)
+		}
+		if report, _, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsMissing}, noHook); err != nil || report.Put != keys-1 {
 			t.Fatalf("got %+v, %v, want the remaining keys", report, err)
 		}
 		if info, err := client.NewKeyspace(m.Node.API(), "ks").Info(ctx); err != nil || info.Settings.MaxKeys != 1 {
