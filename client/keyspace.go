@@ -179,7 +179,8 @@ type WatchOptions struct {
 	// UpdatesOnly skips the snapshot.
 	UpdatesOnly bool
 	// Exact makes a watch on a strong keyspace fail with ErrCompacted, instead of
-	// resyncing, if the history since From has been compacted.
+	// resyncing, if the history since From has been compacted. The same happens if the client
+	// reconnects to a cluster that was created anew, and so has reused the revisions.
 	Exact bool
 	// Only restricts the watch, including its snapshot, to these kinds of changes.
 	// EventSynced and EventResync are always reported. Zero means all kinds.
@@ -201,6 +202,9 @@ type WatchOptions struct {
 	// and emits a resync and a full snapshot instead. Map sets untracked, because it
 	// has its own copy.
 	untracked bool
+	// table, if not nil, is where a remote watch keeps the ID of the placement table whose
+	// revisions it has reported. A Map passes the same variable to each of its watches.
+	table *string
 	// key restricts the watch to exactly this key; see WatchKey.
 	key string
 	// contents requests the snapshot as batches of changes; see Contents.

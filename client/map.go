@@ -75,7 +75,7 @@ func NewMap(ks Keyspace, prefix string, o *MapOptions) *Map {
 	}
 	// Use a background context, because the watch runs until Close cancels it.
 	ctx, cancel := context.WithCancel(context.Background())
-	first := WatchOptions{untracked: true}
+	first := WatchOptions{untracked: true, table: new(string)}
 	if opts.OneKey {
 		first.key = prefix
 	}

@@ -28,6 +28,7 @@ func (c *Client) Watch(ctx context.Context, call *Call) (Watch, error) {
 	}
 	lifetime, end := context.WithCancel(context.Background()) // the watch outlives ctx; Close cancels it
 	w := &remoteWatch{c: c, call: *call, view: newView(*copyOf(call.Watch)), lifetime: lifetime, cancel: end}
+	w.table = cmp.Or(w.view.first.table, new(string))
 	if op.IsRelayedWatch(ctx) {
 		w.view.limitValues(relayedValueBytes)
 	}
@@ -63,6 +64,7 @@ type remoteWatch struct {
 
 	// The remaining fields are owned by the goroutine that calls Next.
 	view    *view
+	table   *string // the ID of the placement table whose revisions view has seen, or ""
 	pending []Event // events that Next has yet to return
 	failed  error   // permanent error
 	backoff time.Duration
@@ -226,8 +228,9 @@ func (w *remoteWatch) connect(ctx context.Context) error {
 	call := w.call
 	call.Watch = &opts
 	s, err := cn.open(ctx, &call, c.opts.WatchBuffer)
+	var table string
 	if err == nil {
-		if err = s.awaitOpened(ctx, w.lifetime.Done()); err != nil {
+		if table, err = s.awaitOpened(ctx, w.lifetime.Done()); err != nil {
 			s.close()
 		}
 	}
@@ -241,6 +244,15 @@ func (w *remoteWatch) connect(ctx context.Context) error {
 		return err
 	}
 	w.view.accepted()
+	if opts.From != "" && table != "" && *w.table != "" && table != *w.table {
+		s.close()
+		if opts.Exact {
+			return fmt.Errorf("%w: the cluster was created anew, so revision %s belongs to an earlier keyspace %s", ErrCompacted, opts.From, call.Keyspace)
+		}
+		w.view.dropCursor()
+		return w.connect(ctx) // recurses only once, because there is no cursor now
+	}
+	*w.table = cmp.Or(table, *w.table)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.lifetime.Err() != nil {

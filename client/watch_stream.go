@@ -19,6 +19,7 @@ type stream struct {
 
 	mu     sync.Mutex // protects the fields below
 	opened bool
+	table  string // the ID of the placement table, if the node has named one
 	queue  []queuedEvent
 	err    error // why the stream ended; returned once queue is empty
 
@@ -35,7 +36,12 @@ type queuedEvent struct {
 func (s *stream) deliver(d *coder, t wire.ReplyType, size int) error {
 	var events []Event
 	var ended error
+	var table string
 	switch t {
+	case wire.Opened:
+		if d.has(2) {
+			_, table = d.Str(), d.Str() // the first field is an empty consistency token
+		}
 	case wire.Error:
 		f := d.Failure(d.left)
 		ended = remoteError(&f)
@@ -46,7 +52,9 @@ func (s *stream) deliver(d *coder, t wire.ReplyType, size int) error {
 		return d.Err()
 	}
 	s.mu.Lock()
-	s.opened = s.opened || t == wire.Opened
+	if t == wire.Opened {
+		s.opened, s.table = true, table
+	}
 	if ended != nil {
 		s.err = ended
 	}
@@ -78,21 +86,22 @@ func (s *stream) ended() bool {
 	return s.err != nil && len(s.queue) == 0
 }
 
-// awaitOpened returns once the node has accepted or refused the watch.
-func (s *stream) awaitOpened(ctx context.Context, closed <-chan struct{}) error {
+// awaitOpened returns once the node has accepted or refused the watch. table is the ID of the
+// placement table that a strong keyspace belongs to. Nodes before version 0.6 name none.
+func (s *stream) awaitOpened(ctx context.Context, closed <-chan struct{}) (table string, err error) {
 	for {
 		s.mu.Lock()
-		opened, err := s.opened, s.err
+		opened, table, err := s.opened, s.table, s.err
 		s.mu.Unlock()
 		switch {
 		case opened:
 			wait.Notify(s.ready)
-			return nil
+			return table, nil
 		case err != nil:
-			return err
+			return "", err
 		}
 		if err := s.wait(ctx, closed); err != nil {
-			return err
+			return "", err
 		}
 	}
 }

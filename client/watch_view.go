@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"maps"
 	"slices"
 	"time"
@@ -94,7 +95,7 @@ func (v *view) reopen(out []Event) (WatchOptions, []Event) {
 	if !v.opened {
 		return v.first, out
 	}
-	o := WatchOptions{From: v.cursor, untracked: v.first.untracked, key: v.first.key}
+	o := WatchOptions{From: v.cursor, untracked: v.first.untracked, table: v.first.table, key: v.first.key}
 	if v.cursor == "" {
 		return o, v.missed(out)
 	}
@@ -106,6 +107,9 @@ func (v *view) reopen(out []Event) (WatchOptions, []Event) {
 // repeats the original options. Afterwards it has to resume, because changes may happen
 // between two connections.
 func (v *view) accepted() { v.opened = true }
+
+// dropCursor makes reopen ask for a new snapshot.
+func (v *view) dropCursor() { v.cursor = "" }
 
 // missed records that the watch has missed changes, and prepares the view for the
 // snapshot that follows.
@@ -177,7 +181,7 @@ func (v *view) put(ev Event, out []Event) []Event {
 		v.seen[key] = struct{}{}
 	}
 	before, _ := v.entries.Get(key)
-	if before != nil && before.Version == ev.Entry.Version && before.Expires.Equal(ev.Entry.Expires) {
+	if v.isKnown(before, &ev.Entry) {
 		return out
 	}
 	ev.Prev = v.release(before, ev.Prev)
@@ -189,6 +193,15 @@ func (v *view) put(ev Event, out []Event) []Event {
 	v.valueBytes += len(next.Value)
 	v.entries.Set(key, next)
 	return append(out, ev)
+}
+
+// isKnown reports whether e equals the entry before, which may be nil. The version alone does not
+// show that, because a cluster that was created anew reuses the revisions of strong keyspaces.
+func (v *view) isKnown(before, e *Entry) bool {
+	if before == nil || before.Version != e.Version || !before.Expires.Equal(e.Expires) {
+		return false
+	}
+	return v.omitted[before] || bytes.Equal(before.Value, e.Value)
 }
 
 // release accounts for an entry that is replaced or deleted, which may be nil, and returns the Prev of

@@ -40,7 +40,7 @@ func (n *Node) newRouter() *route.Router {
 func (n *Node) newAPIServer(caller client.Caller, o api.Options) *api.Server {
 	o.IsStrong, o.NotReady, o.Warnings, o.Keyspaces = n.IsStrong, n.NotReady, n.Warnings, n
 	o.SparseMetrics = n.cfg.SparseMetrics
-	o.ProtocolVersion = n.directory.ClusterLevel
+	o.ProtocolVersion, o.PlacementID = n.directory.ClusterLevel, n.strong.PlacementID
 	if n.writer != nil {
 		o.Flush = n.writer.Flush
 	}

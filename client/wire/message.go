@@ -69,7 +69,7 @@ const (
 	Written                       // the version, and whether something was deleted
 	Found                         // an entry
 	Page                          // a page of a listing: whether more entries follow, and the entries; their revision comes after the consistency token
-	Opened                        // the watch was accepted; events follow
+	Opened                        // the watch was accepted, and events follow; the placement table of a strong keyspace comes after the consistency token
 	Happened                      // events of a watch
 	Document                      // bytes, whose meaning depends on the request
 	Done                          // success without a result

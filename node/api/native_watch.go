@@ -44,6 +44,22 @@ func (c *nativeConn) startWatch(ctx context.Context, j *job) error {
 	return nil
 }
 
+// sendOpened accepts a watch. For a strong keyspace, the reply names the placement table, by which a
+// client that reconnects can tell whether its cursor is a revision of the same keyspace.
+func (c *nativeConn) sendOpened(ctx context.Context, j *job) error {
+	opts := &c.server.opts
+	table := opts.PlacementID()
+	if table == "" || !opts.IsStrong(j.call.Keyspace) {
+		return c.sendEmpty(ctx, j.head.ID, wire.Opened)
+	}
+	_, err := c.sender.Send(ctx, false, func(b []byte) []byte {
+		b, at := wire.OpenFrame(b)
+		b = wire.AppendToken(wire.AppendReplyHead(b, j.head.ID, wire.Opened, 1), "")
+		return wire.SealFrame(wire.AppendBin(b, table), at)
+	})
+	return err
+}
+
 // watch sends events while the client has granted flow-control credit, and returns the
 // error that ended the watch. Without credit, it stops reading from the keyspace, and
 // the keyspace coalesces the events meanwhile.
@@ -53,7 +69,7 @@ func (c *nativeConn) watch(ctx context.Context, j *job, cr *credit) error {
 		return err
 	}
 	defer w.Close()
-	if err := c.sendEmpty(ctx, j.head.ID, wire.Opened); err != nil {
+	if err := c.sendOpened(ctx, j); err != nil {
 		return err
 	}
 	send := func(ev client.Event) error {

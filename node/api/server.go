@@ -63,6 +63,9 @@ type Options struct {
 	// IsStrong reports whether a keyspace is strong, as far as the node knows. Endpoints use it to translate a
 	// request into the right call, so it must be cheap. Default: no keyspace is strong.
 	IsStrong func(keyspace string) bool
+	// PlacementID returns the ID of the placement table, within which the revisions of a strong
+	// keyspace do not repeat. Default: clients are told none.
+	PlacementID func() string
 	// ProtocolVersion returns the highest protocol version that all nodes of the
 	// cluster support. The first release of meshkv has protocol version 0. By default,
 	// the server assumes that no node runs that release.
@@ -136,6 +139,9 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.MaxInflightBytes, 256<<20)
 	if o.MaxMemory == nil {
 		o.MaxMemory = func() int64 { return 0 }
+	}
+	if o.PlacementID == nil {
+		o.PlacementID = func() string { return "" }
 	}
 	if o.IsStrong == nil {
 		o.IsStrong = func(string) bool { return false }
