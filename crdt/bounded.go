@@ -97,18 +97,22 @@ func (w *row) merge(b []byte) {
 //     rewritten, the row must use its new ID, or the row would no longer count toward
 //     the counter.
 //   - The writer's ID, which becomes the current one. Changing it is safe because no
-//     other replica has seen the row under the old ID.
+//     other replica has seen the row under the old ID. A row that BoundedInherit wrote
+//     for an earlier incarnation keeps that ID.
 func (r *Replica) rewrittenRowPath(c *Cell) string {
-	created, _, ok := parseRowPath(c.Path)
+	created, actor, ok := parseRowPath(c.Path)
 	if !ok {
 		return c.Path
+	}
+	if actor == c.Dot.Inc {
+		actor = r.inc
 	}
 	for _, b := range r.cells.ByPath(nil, c.Key, boundPath) {
 		if created.Inc == c.Dot.Inc && b.Dot.Inc == r.inc {
 			created = b.Dot
 		}
 	}
-	return encodeRowPath(created, r.inc)
+	return encodeRowPath(created, actor)
 }
 
 // deletable reports whether Delete may remove c. It is false only if c is a row (one
@@ -220,7 +224,7 @@ func (d *Draft) BoundedCreate(key string, bound, initial int64) error {
 // with a *RightsError if this incarnation has too little. It returns ErrNotCreated if
 // the counter does not exist.
 func (d *Draft) BoundedAdd(key string, delta int64) error {
-	return d.changeRow(key, func(b *bounded, w *row) error {
+	return d.changeRow(key, d.r.inc, func(b *bounded, w *row) error {
 		if delta < 0 {
 			need := -uint64(delta)
 			if have := b.quota(d.r.inc); have < need {
@@ -240,11 +244,22 @@ func (d *Draft) BoundedAdd(key string, delta int64) error {
 // BoundedTransfer transfers n units of this incarnation's quota to another incarnation.
 // It returns the same errors as BoundedAdd.
 func (d *Draft) BoundedTransfer(key string, to Inc, n uint64) error {
-	return d.changeRow(key, func(b *bounded, w *row) error {
-		if to == d.r.inc || to == 0 {
+	return d.transfer(key, d.r.inc, to, n)
+}
+
+// BoundedInherit transfers n units of an earlier incarnation's quota to this one. The counter keeps
+// its bound only if the earlier incarnation has ended, this replica has all of its writes, and no
+// other incarnation inherits from it.
+func (d *Draft) BoundedInherit(key string, from Inc, n uint64) error {
+	return d.transfer(key, from, d.r.inc, n)
+}
+
+func (d *Draft) transfer(key string, from, to Inc, n uint64) error {
+	return d.changeRow(key, from, func(b *bounded, w *row) error {
+		if to == from || to == 0 {
 			return fmt.Errorf("%w: quota can only be transferred to another node", ErrRange)
 		}
-		if have := b.quota(d.r.inc); have < n {
+		if have := b.quota(from); have < n {
 			return &RightsError{have, n}
 		}
 		if _, ok := w.given[to]; !ok && len(w.given) == MaxRows {
@@ -255,7 +270,8 @@ func (d *Draft) BoundedTransfer(key string, to Inc, n uint64) error {
 	})
 }
 
-func (d *Draft) changeRow(key string, change func(*bounded, *row) error) error {
+// changeRow replaces the row of the incarnation actor with a changed one.
+func (d *Draft) changeRow(key string, actor Inc, change func(*bounded, *row) error) error {
 	if err := d.checkKind(key, KindBounded); err != nil {
 		return err
 	}
@@ -266,7 +282,7 @@ func (d *Draft) changeRow(key string, change func(*bounded, *row) error) error {
 	if d.r.clock.Entry(d.r.inc).Prefix < d.r.startSeq {
 		return ErrBehind
 	}
-	w, ok := b.rows[d.r.inc]
+	w, ok := b.rows[actor]
 	if !ok && len(b.rows) >= MaxRows {
 		return fmt.Errorf("%w: at most %d incarnations (node starts) can change a bounded counter, and this counter has reached that limit; delete it and create it again", ErrRange, MaxRows)
 	}
@@ -276,7 +292,7 @@ func (d *Draft) changeRow(key string, change func(*bounded, *row) error) error {
 	if err := change(&b, &w); err != nil {
 		return err
 	}
-	return d.replace(key, encodeRowPath(b.created.Dot, d.r.inc), KindBounded, w.encode(), Lifetime{})
+	return d.replace(key, encodeRowPath(b.created.Dot, actor), KindBounded, w.encode(), Lifetime{})
 }
 
 // value returns the counter's value. ok is false if it overflows an int64.

@@ -52,6 +52,8 @@ func (n *Node) run(stop context.Context) {
 		if cause := context.Cause(stop); !errors.Is(cause, errStopped) {
 			err = cause
 			n.rescue(cause)
+		} else if err == nil {
+			n.incarnations.RecordCleanStop()
 		}
 		n.end.release(n.end.deadline.Load().Add(-flushMargin))
 		n.end.err = err

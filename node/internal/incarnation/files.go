@@ -24,6 +24,7 @@ import (
 // The files that a Manager keeps in the data directory.
 const (
 	incarnationFile = "incarnation" // "NAME INC": the node name and incarnation of the last run
+	stoppedFile     = "stopped"     // one line "INC" for each of the latest runs that stopped cleanly with bounded counters
 	originsFile     = "origins"     // one line "INC NAME" for each known incarnation of any node
 )
 
@@ -96,6 +97,10 @@ func (m *Manager) SupersedePrevious() error {
 	err := m.persist(m.cfg.Env.Inc)
 	failpoint.Hit("node.incarnation.after-write")
 	m.SaveOrigins()
+	if stopped := m.takeStopped(); len(stopped) > 0 {
+		m.stopped.Store(&stopped)
+		m.InheritQuota() // at a node without peers, the first client already has the quota
+	}
 	return err
 }
 

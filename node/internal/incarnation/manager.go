@@ -2,6 +2,7 @@ package incarnation
 
 import (
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -42,7 +43,8 @@ type Config struct {
 type Manager struct {
 	cfg      Config
 	log      *slog.Logger
-	previous crdt.Inc // of the node's previous run, or 0
+	previous crdt.Inc                   // of the node's previous run, or 0
+	stopped  atomic.Pointer[[]crdt.Inc] // the earlier runs whose quota this one inherits; nil if there are none
 
 	// Each of these channels signals one event, and has capacity 1.
 	diskFull chan struct{} // the incarnation file could not be written

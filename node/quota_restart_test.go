@@ -1,0 +1,105 @@
+package node_test
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// createBounded creates a counter with the bound 0, and gives each node a quota of 10.
+func createBounded(t *testing.T, nodes []*nodetest.Machine) {
+	t.Helper()
+	counter := client.BoundedOf(open(t, nodes[0], "k"), "b")
+	if _, err := counter.Create(t.Context(), 0, int64(10*len(nodes))); err != nil {
+		t.Fatal(err)
+	}
+	nodetest.AwaitConverged(t, "k", nodes...)
+	for _, m := range nodes[1:] {
+		if _, err := counter.Transfer(t.Context(), m.Name(), 10); err != nil {
+			t.Fatal(err)
+		}
+	}
+	nodetest.AwaitConverged(t, "k", nodes...)
+}
+
+// totalQuota returns how much the nodes together may subtract from the counter of createBounded.
+func totalQuota(t *testing.T, nodes ...*nodetest.Machine) (total int64) {
+	t.Helper()
+	for _, m := range nodes {
+		v, err := client.BoundedOf(open(t, m, "k"), "b").View(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		total += v.Rights
+	}
+	return total
+}
+
+func TestQuotaSurvivesRestartOfAllNodes(t *testing.T) {
+	t.Parallel()
+	for name, size := range map[string]int{"one node": 1, "three nodes": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				nodes := c.Form(nodetest.Shape{Agents: size})
+				createBounded(t, nodes)
+				for round := range 3 {
+					var stopping sync.WaitGroup
+					for _, m := range nodes {
+						stopping.Go(m.Stop)
+					}
+					stopping.Wait()
+					nodes[0].Start() // a run that cannot catch up passes the quota on
+					nodes[0].Stop()
+					for _, m := range nodes {
+						m.Start()
+					}
+					nodetest.AwaitReady(t, nodes...)
+					if size > 1 {
+						nodetest.Settle(5 * time.Second)
+					}
+					if got := totalQuota(t, nodes...); got != int64(10*size) {
+						t.Fatalf("after restart %d: got a quota of %d, want %d", round+1, got, 10*size)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A node that returns from an old copy of its disk must not get quota that it has since used.
+func TestQuotaIsInheritedOnce(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 2})
+		m, peer := nodes[0], nodes[1]
+		createBounded(t, nodes)
+		peer.Stop()
+		m.Stop()
+		old := m.Disk.Snapshot()
+		m.Start()
+		peer.Start()
+		nodetest.Await(t, "the quota is back", func() bool { return totalQuota(t, m) == 20 })
+		if _, err := client.BoundedOf(open(t, m, "k"), "b").Add(t.Context(), -20); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.AwaitConverged(t, "k", nodes...)
+
+		m.Stop()
+		m.Disk.RollBack(old)
+		c.Net.Isolate(m.Name())
+		m.Start()
+		nodetest.Settle(time.Minute)
+		if got := totalQuota(t, m); got != 0 {
+			t.Errorf("while cut off: got a quota of %d, want 0", got)
+		}
+		c.Net.Heal()
+		nodetest.Settle(time.Minute)
+		if got := totalQuota(t, nodes...); got != 0 {
+			t.Errorf("after catching up: got a quota of %d, want 0", got)
+		}
+	})
+}
