@@ -50,11 +50,14 @@ type Config struct {
 	// taking part in the group, and the caller must close it.
 	Failed func(error)
 	// Reopen asks the caller to close the replica and open it again, to repair its log.
-	// A repair is needed if the leader's snapshot conflicts with the log, or if a full
-	// disk has left Raft assuming that unstored entries exist. Reopen must not wait for
-	// the restart. If Reopen is nil, the repair happens whenever the replica is next
+	// A repair is needed if the leader's snapshot conflicts with the log, if a full
+	// disk has left Raft assuming that unstored entries exist, or after LostCommits. Reopen must
+	// not wait for the restart. If Reopen is nil, the repair happens whenever the replica is next
 	// opened.
 	Reopen func()
+	// LostCommits, if set, is called when a leader has overwritten entries that this replica knows
+	// to be committed. That happens only if a voter's disk was rolled back. It must not block.
+	LostCommits func()
 
 	// Election is the election timeout. A follower waits between one and three times
 	// this long for a message from the leader. It does not vote for another candidate

@@ -131,7 +131,7 @@ func (g *Group) newRaft(rc *raft.Config, snapshots raft.SnapshotStore) (r *raft.
 			err = cause // prefer the original error, because Raft's error does not wrap it
 		}
 	}()
-	return raft.NewRaft(rc, g.applier, g.log, g.log, snapshots, g.transport)
+	return raft.NewRaft(rc, g.applier, checkedLog{g.log, g}, g.log, snapshots, g.transport)
 }
 
 // transferRetryInterval limits how often a leader with a full disk tries to transfer

@@ -268,6 +268,7 @@ func (h *Host) open(e Entry, duty placement.Duty) error {
 		ID: id, Dir: h.groupDir(store), Log: log, Transport: member, Heartbeats: line, Logger: h.log.With("group", name),
 		SnapshotThreshold: snapshotThreshold, TrailingLogs: trailingLogs,
 		Failed: h.fail, Reopen: func() { h.work.Go(func() { h.reopen(name) }) },
+		LostCommits: func() { h.work.Go(func() { h.noteLostCommits(e.Keyspace.Name) }) },
 	}
 	if duty == placement.Begin && !h.identity.hasLeft(name) {
 		for _, r := range e.Keyspace.Initial {

@@ -375,7 +375,7 @@ const defaultFix = "see docs/reference/warnings.md in the manual"
 
 // perNode lists the codes of warnings that concern only the reporting node. If several
 // nodes report one, these are separate problems.
-var perNode = []problem.Code{problem.Memory, problem.Connections, problem.Certificate, problem.NameConflict, problem.RaftStalled, problem.ReplicaDamaged, problem.StoreDamaged, problem.ServiceDamaged, problem.ConsulBridge}
+var perNode = []problem.Code{problem.Memory, problem.Connections, problem.Certificate, problem.NameConflict, problem.RaftStalled, problem.ReplicaDamaged, problem.WritesLost, problem.StoreDamaged, problem.ServiceDamaged, problem.ConsulBridge}
 
 // remainingWarnings returns the node warnings that no rule has explained. A warning that
 // several nodes share becomes one problem.

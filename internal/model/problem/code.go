@@ -37,6 +37,7 @@ const (
 	SecondTable      Code = "second_table"       // the server in Subject has a second placement table
 	SecondCluster    Code = "second_cluster"     // this server has probably created a second cluster
 	RaftStalled      Code = "raft_stalled"       // a write to a Raft log does not complete
+	WritesLost       Code = "writes_lost"        // a leader has overwritten committed entries of the Raft group in Subject
 	ReplicaDamaged   Code = "replica_damaged"    // the files of the strong keyspace in Subject are damaged
 )
 

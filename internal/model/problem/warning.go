@@ -34,6 +34,7 @@ var warningForms = []warningForm{
 	{SecondTable, "; ", "warning", "{sentence}"},
 	{SecondCluster, ": ", "this", "{cause}"},
 	{RaftStalled, "; ", "warning", "{sentence}"},
+	{WritesLost, "; ", "warning", "{sentence}"},
 	{ReplicaDamaged, ". ", "warning", "{sentence}"},
 
 	{DiskFull, "; ", "disk_full", "disk"},

@@ -1,0 +1,31 @@
+package group
+
+// A checkedLog notices when a leader overwrites committed entries.
+//
+// Raft never does so, provided that no voter forgets what it has acknowledged. A voter that starts
+// from an old copy of its disk does forget, and can help to elect a leader that lacks a committed
+// entry. Only the replicas that still have the entry can notice the loss.
+type checkedLog struct {
+	*asyncLog
+	g *Group
+}
+
+// DeleteRange implements raft.LogStore.
+func (l checkedLog) DeleteRange(from, to uint64) error {
+	g := l.g
+	if from <= g.snapshots.newest() { // Raft is deleting entries that a snapshot has replaced
+		return l.asyncLog.DeleteRange(from, to)
+	}
+	applied := from <= g.applier.applied()
+	committed := applied || from <= g.startCommit.index && g.Replaying()
+	if err := l.asyncLog.DeleteRange(from, to); err != nil {
+		return err
+	}
+	if committed && g.cfg.LostCommits != nil {
+		g.cfg.LostCommits()
+	}
+	if applied && g.cfg.Reopen != nil {
+		g.cfg.Reopen() // the FSM must not keep the deleted entries
+	}
+	return nil
+}
