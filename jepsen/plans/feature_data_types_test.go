@@ -5,6 +5,7 @@ package plans
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -91,7 +92,7 @@ func (r *faultRun) counters() *feature {
 }
 
 // boundedCounters returns a feature that adds to bounded counters, and transfers the new quota to
-// another node. Its model only knows whether a counter exists.
+// another node. Its model only knows whether a counter exists, and its audit checks the quota.
 func (r *faultRun) boundedCounters() *feature {
 	const exists = "exists"
 	f := r.dataType("bounded-counters", "bounded", "bounded create KEY 5", "del KEY")
@@ -116,5 +117,35 @@ func (r *faultRun) boundedCounters() *feature {
 		}
 		return exists, err
 	}
+	f.audit = func(ctx context.Context) error { return r.auditQuota(ctx, f) }
 	return f
+}
+
+// auditQuota checks that the nodes together may not subtract more than a counter's value. If the
+// plan only restarts nodes cleanly, they must not have lost any quota either.
+func (r *faultRun) auditQuota(ctx context.Context, f *feature) error {
+	if r.plan.Partial > 0 { // a node without a replica reports the quota of another one
+		return nil
+	}
+	lossless := !r.plan.Churn && !slices.ContainsFunc(r.plan.Steps, func(s operator.Step) bool {
+		return s.Has(operator.Kill) || s.Procedure != operator.Upgrade && s.Procedure != operator.Readdress
+	})
+	for _, key := range f.keys() {
+		var counter struct{ Value, Rights int64 }
+		var quota int64
+		for _, n := range r.nodes {
+			body, err := r.askHTTP(ctx, n, apiPort, http.MethodGet, "/v1/bounded/"+f.path(key), "")
+			if err == nil && body != "" {
+				err = json.Unmarshal([]byte(body), &counter)
+				quota += counter.Rights
+			}
+			if err != nil {
+				return err
+			}
+		}
+		if quota > counter.Value || lossless && quota < counter.Value {
+			return wrongValue{fmt.Errorf("counter %s is %d above its bound, but the nodes have a quota of %d", key, counter.Value, quota)}
+		}
+	}
+	return nil
 }
