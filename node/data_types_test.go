@@ -3,6 +3,9 @@ package node_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -107,6 +110,33 @@ func TestTypesOfStrongKeyspace(t *testing.T) {
 				if !errors.Is(err, client.ErrNeedsEventual) {
 					t.Errorf("Elements: got %v, want %v", err, client.ErrNeedsEventual)
 				}
+			}
+		}
+	})
+}
+
+func TestForwardedEphemeralWriteWarnsOnce(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		var warnings atomic.Int64
+		count := func(_ []string, a slog.Attr) slog.Attr {
+			if a.Key == slog.MessageKey && strings.Contains(a.Value.String(), "ephemeral value was forwarded") {
+				warnings.Add(1)
+			}
+			return a
+		}
+		logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{ReplaceAttr: count}))
+		member := startInMemory(cluster, node.Config{Name: "n1", Logger: logger})
+		out := startInMemory(cluster, node.Config{Name: "out", Join: []string{member.Node.MeshAddr()}, Keyspaces: []string{"another"}, Logger: logger})
+		ephemeral := &client.PutOptions{Ephemeral: true}
+		mustPut(t, open(t, member, "k"), "local", "1", ephemeral)
+		ks := open(t, out, "k")
+		nodetest.Await(t, "the node reads the key from the replica", func() bool { return value(ks, "local") == "1" })
+		for i, o := range []*client.PutOptions{nil, ephemeral, ephemeral} {
+			mustPut(t, ks, "forwarded", "1", o)
+			nodetest.Settle(time.Second)
+			if warnings.Load() != int64(min(i, 1)) {
+				t.Errorf("after put %d: got %d warnings", i+1, warnings.Load())
 			}
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/op"
@@ -33,12 +34,21 @@ func (t *target) forward(ctx context.Context, c *client.Call, strong bool) (repl
 	default:
 		reply, err = t.send(ctx, c, false)
 	}
+	if err == nil && isEphemeral(c) && !t.router.warnedOfEphemeral.Swap(true) {
+		t.router.cfg.Logger.Warn("an ephemeral value was forwarded, so it lives as long as the node that stored it, and not as long as this one; "+
+			"make this node join the keyspace", "keyspace", t.name)
+	}
 	if err != nil && !c.Changes() && c.After() != "" && ctx.Err() != nil && !errors.Is(err, client.ErrNotCaughtUp) {
 		// The context ended while the peer was presumably still waiting to catch up
 		// with the caller's consistency token, so report that as the cause.
 		err = fmt.Errorf("%w: %w", client.ErrNotCaughtUp, err)
 	}
 	return reply, err
+}
+
+// isEphemeral reports whether c writes an ephemeral value.
+func isEphemeral(c *client.Call) bool {
+	return c.Put != nil && c.Put.Ephemeral || slices.ContainsFunc(c.Steps, func(c client.Change) bool { return c.Ephemeral })
 }
 
 // forwardStrongPage fetches one page of a List on a strong keyspace.

@@ -81,6 +81,8 @@ type Config struct {
 type Router struct {
 	cfg       Config
 	revisions *replicas.Revisions
+	// warnedOfEphemeral is set once the node has warned that it forwards ephemeral writes.
+	warnedOfEphemeral atomic.Bool
 
 	mu            sync.Mutex                        // protects strongHandles
 	strongHandles map[strongKey]client.StrongHandle // nil after Close
