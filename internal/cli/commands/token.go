@@ -258,7 +258,7 @@ func (a *app) changeClient(ctx context.Context, c administrator, name string, ch
 	return nil
 }
 
-// mayBeOutdated reports whether the target server is cut off from all other servers.
+// mayBeOutdated reports whether the target server is cut off from all other servers, or has yet to reach them.
 func mayBeOutdated(ctx context.Context, c administrator) bool {
 	members, _ := c.Members(ctx) // the change has succeeded anyway
 	var alive, silent int
@@ -271,7 +271,11 @@ func mayBeOutdated(ctx context.Context, c administrator) bool {
 			silent++
 		}
 	}
-	return alive <= 1 && silent > 0
+	if alive > 1 || silent > 0 {
+		return alive <= 1
+	}
+	status, err := c.Status(ctx) // right after its start, a node lists no other members
+	return err == nil && !status.Ready
 }
 
 // expiryOf formats the expiry time of a client's newest token. It returns "" if the

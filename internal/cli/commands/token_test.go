@@ -155,7 +155,6 @@ func TestTokenAtOutdatedServer(t *testing.T) {
 		bed.must("token", "app", "--admin", "*", "--addr", one.socket())
 		one.stop()
 		two.start()
-		nodetest.Settle(3 * time.Second) // until it lists the members that it remembers
 		wantResult(t, bed.meshkv("token", "app", "--only", "--read", "config", "--addr", two.socket()), codeOK, "reaches no other")
 		if r := bed.meshkv("token", "ci", "--read", "config", "--addr", two.socket()); r.code != codeOK || strings.Contains(r.stderr, "reaches no other") {
 			t.Errorf("a repeated command: got %+v", r)
