@@ -68,16 +68,16 @@ func (g *Group) AddLearner(ctx context.Context, s Server, index uint64) error {
 }
 
 // Promote makes a learner a voter. A voter that lags far behind delays the commits that
-// need its acknowledgement, so check Behind first. See AddLearner for index and the
-// errors.
+// need its acknowledgement, so check Behind first. Like Remove, it fails with ErrMember
+// unless a majority of the resulting voters answers. See AddLearner for index and the errors.
 func (g *Group) Promote(ctx context.Context, id string, index uint64) error {
 	var m Member
-	return g.changeMembers(ctx, index, func(c Configuration) (err error) {
+	return g.changeMembers(ctx, index, func(c Configuration) error {
 		var ok bool
 		if m, ok = c.Member(id); !ok || m.Voter {
-			err = fmt.Errorf("%w: replica %q is not a learner (non-voting member), so it cannot be promoted", ErrMember, id)
+			return fmt.Errorf("%w: replica %q is not a learner (non-voting member), so it cannot be promoted", ErrMember, id)
 		}
-		return err
+		return g.confirmQuorum(ctx, append(c.votersExcept(id), m.Server))
 	}, func(timeout time.Duration) raft.IndexFuture {
 		return g.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(m.Addr), index, timeout)
 	})
@@ -92,13 +92,45 @@ func (g *Group) Remove(ctx context.Context, id string, index uint64) error {
 		if _, ok := c.Member(id); !ok {
 			return fmt.Errorf("%w: replica %q is not a member of the Raft group", ErrMember, id)
 		}
-		if !slices.ContainsFunc(c.Members, func(m Member) bool { return m.Voter && m.ID != id }) {
+		rest := c.votersExcept(id)
+		if len(rest) == 0 {
 			return fmt.Errorf("%w: replica %q is the last voter of the Raft group and cannot be removed", ErrMember, id)
 		}
-		return nil
+		return g.confirmQuorum(ctx, rest)
 	}, func(timeout time.Duration) raft.IndexFuture {
 		return g.raft.RemoveServer(raft.ServerID(id), index, timeout)
 	})
+}
+
+// votersExcept returns the voters other than the member with the given ID.
+func (c Configuration) votersExcept(id string) (voters []Server) {
+	for _, m := range c.Members {
+		if m.Voter && m.ID != id {
+			voters = append(voters, m.Server)
+		}
+	}
+	return voters
+}
+
+// confirmQuorum returns nil once a majority of the voters of a planned configuration has answered.
+// Raft uses a configuration before it is committed, so without that majority the group could not even
+// revert the change. The caller's plan may rest on a failure detector, which lags by seconds.
+func (g *Group) confirmQuorum(ctx context.Context, voters []Server) error {
+	term, leads := g.leaderTerm()
+	if !leads {
+		return g.NotLeader()
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, confirmTimeout, fmt.Errorf("%w: no majority of the resulting voters answers", ErrMember))
+	defer cancel()
+	confirmed := make(chan error, 1)
+	g.mu.Lock()
+	if g.closing {
+		confirmed <- ErrClosed
+	} else {
+		g.work.Go(func() { confirmed <- g.reads.confirm(ctx, term, voters) })
+	}
+	g.mu.Unlock()
+	return <-confirmed
 }
 
 // changeMembers submits a membership change by calling the function start, and waits

@@ -199,7 +199,11 @@ func (r *reader) round() (uint64, error) {
 		r.committedTerm.Store(term)
 	}
 	index := r.g.commitIndex()
-	if err := r.confirm(ctx, term); err != nil {
+	voters, err := r.g.voters()
+	if err != nil {
+		return 0, err
+	}
+	if err := r.confirm(ctx, term, voters); err != nil {
 		return 0, err
 	}
 	if now, ok := r.g.leaderTerm(); !ok || now != term {
@@ -238,13 +242,9 @@ func (r *reader) isApplied(index uint64) bool {
 	return index <= r.appliedThrough.Load() || index <= r.g.applier.applied()
 }
 
-// confirm sends heartbeats, and returns nil once a majority of the voters have
-// confirmed that their terms are no higher than the given term.
-func (r *reader) confirm(ctx context.Context, term uint64) error {
-	voters, err := r.g.voters()
-	if err != nil {
-		return err
-	}
+// confirm sends heartbeats, and returns nil once a majority of the given voters have
+// confirmed that their terms are no higher than the given term. It must run on a goroutine of g.work.
+func (r *reader) confirm(ctx context.Context, term uint64, voters []Server) error {
 	need := len(voters)/2 + 1
 	others := r.probeOrder(voters)
 	if len(others) < len(voters) {

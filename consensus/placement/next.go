@@ -193,6 +193,11 @@ func (pl *planner) removeOne(c Change) Action {
 	if slices.ContainsFunc(broken, func(f brokenVoter) bool { return !slices.Contains(c.Remove, f.ID) }) {
 		return pl.record(nil)
 	}
+	// A group that shrinks to its voter count is free to choose other voters for removal.
+	keepsFailed := slices.ContainsFunc(pl.voters, func(m Member) bool { return !pl.available(m) && !slices.Contains(c.Remove, m.ID) })
+	if again := pl.shrink(); keepsFailed && !c.Command && again.Do == Record {
+		return again
+	}
 	return pl.wait(Unsafe, pollInterval)
 }
 
