@@ -369,6 +369,8 @@ func (v *Vault) merge(records []*trust.Record, authority *trust.Authority) (adde
 
 // Change calls f to sign a new record with the CA, and merges the result. It returns
 // ErrNoAuthority if this node does not hold the CA's key.
+//
+// A record that cannot be saved has no effect, except for a revocation, which must not wait for a disk.
 func (v *Vault) Change(f func(*trust.Store, *trust.Authority) (*trust.Record, error)) (*trust.Record, error) {
 	v.writeMu.Lock()
 	defer v.writeMu.Unlock()
@@ -382,6 +384,15 @@ func (v *Vault) Change(f func(*trust.Store, *trust.Authority) (*trust.Record, er
 			return nil, saveErr
 		}
 		return nil, err
+	}
+	if r.Revocations > v.store.Revocations(r.About, r.Name) {
+		if _, err = v.merge([]*trust.Record{r}, nil); err != nil && v.unsaved {
+			err = fmt.Errorf("the revocation is in effect, but this server would forget it at a restart: %w", err)
+		}
+		return r, err
+	}
+	if err := v.files.write(recordsFile, trust.AppendRecords(nil, append(slices.Clone(v.store.Records()), r))); err != nil {
+		return nil, fmt.Errorf("nothing was changed, because this server cannot save the security records: %w", err)
 	}
 	_, err = v.merge([]*trust.Record{r}, nil)
 	return r, err

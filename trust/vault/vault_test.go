@@ -364,3 +364,26 @@ func TestRepeatedChangeSavesTheFirst(t *testing.T) {
 		t.Errorf("after a restart: got %v, want ErrRevoked", err)
 	}
 }
+
+func TestChangeThatCannotBeSavedHasNoEffect(t *testing.T) {
+	dir := t.TempDir()
+	v := newCluster(dir)
+	obstacle := filepath.Join(dir, "security", "records.new")
+	if err := os.Mkdir(obstacle, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	grant := func(s *trust.Store, a *trust.Authority) (*trust.Record, error) {
+		return s.Change(a, trust.Statement{About: trust.AboutClient, Name: "web", Grants: trust.Grants{must(trust.ParseGrant(trust.Read, "config"))}}, time.Now())
+	}
+	before := v.Digest()
+	if _, err := v.Change(grant); err == nil || v.Digest() != before {
+		t.Errorf("got %v, want an error and no change", err)
+	}
+	if err := os.Remove(obstacle); err != nil {
+		t.Fatal(err)
+	}
+	must(v.Change(grant))
+	if got := must(Open(dir, time.Now)).Digest(); got == before || got != v.Digest() {
+		t.Error("the repeated change was not saved")
+	}
+}
