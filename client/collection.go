@@ -17,7 +17,8 @@ type Set struct {
 	// TTL makes added elements expire after this long. Zero means never.
 	TTL time.Duration
 	// Ephemeral hides added elements if the node that executes the Add fails, and
-	// removes them when that node leaves or restarts.
+	// removes them when that node leaves or restarts. An element that several nodes have
+	// added stays while any of them is alive.
 	Ephemeral bool
 	// Durable and Acks apply to every update; see [UpdateOptions].
 	Durable bool

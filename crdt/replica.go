@@ -134,8 +134,8 @@ func (w *Write) pack() *Cell {
 	return Cell{Key: w.Key, Path: w.Path, Kind: w.Kind, Flags: w.Flags, Expires: w.Expires, Value: w.Value}.Pack()
 }
 
-// Put adds a cell and removes every local cell with the same key and path. That
-// includes hidden cells and cells from an unfinished anti-entropy round (provisional
+// Put adds a cell and removes every local cell with the same key and path, except that
+// ephemeral set elements of different writers coexist. That includes hidden cells and cells from an unfinished anti-entropy round (provisional
 // cells). Put returns the ops to replicate, in order. There is only one op, unless more
 // than MaxRemoves cells are removed. The key, path and value are copied.
 func (r *Replica) Put(w Write) ([]*Op, error) {
@@ -155,7 +155,7 @@ func (r *Replica) Put(w Write) ([]*Op, error) {
 	ops := one.ops[:0]
 	seen := r.cells.ByPath(r.replacedBuf[:0], w.Key, w.Path)
 	if w.Path != "" { // a set element may have the same path as an annotation
-		seen = slices.DeleteFunc(seen, (*Cell).Annotation)
+		seen = replacedBy(r.inc, w.Kind, w.Flags, slices.DeleteFunc(seen, (*Cell).Annotation))
 	}
 	if len(seen) > MaxRemoves {
 		dots := dotsOf(seen, nil)

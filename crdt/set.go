@@ -3,6 +3,7 @@ package crdt
 import (
 	"errors"
 	"iter"
+	"slices"
 )
 
 // ErrElement means that a set element or map field is empty or too long.
@@ -20,7 +21,34 @@ func (d *Draft) SetAdd(key, element string, life Lifetime) error {
 	if len(element) == 0 || len(element) > MaxKeyBytes {
 		return ErrElement
 	}
-	return d.replace(key, element, KindSet, nil, life)
+	add := Cell{Key: key, Path: element, Kind: KindSet, Flags: life.Flags, Expires: life.Expires}
+	for _, c := range replacedBy(d.r.inc, add.Kind, add.Flags, slices.Clone(d.cellsAt(key, element, KindSet))) {
+		if err := d.remove(c); err != nil {
+			return err
+		}
+	}
+	return d.add(add)
+}
+
+// maxOwners limits how many other writers' ephemeral adds of an element survive an add, so that one
+// op can still remove them all.
+const maxOwners = MaxRemoves / 2
+
+// replacedBy returns those of the cells at one path that a write by inc replaces. It reuses the
+// slice. A write replaces all cells, except that ephemeral adds of a set element by different writers
+// coexist, so that the element stays while any of its writers is alive.
+func replacedBy(inc Inc, kind Kind, flags Flags, cells []*Cell) []*Cell {
+	if kind != KindSet || flags&FlagEphemeral == 0 {
+		return cells
+	}
+	kept := 0
+	return slices.DeleteFunc(cells, func(c *Cell) bool {
+		if c.Kind != KindSet || !c.Ephemeral() || c.Dot.Inc == inc {
+			return false
+		}
+		kept++
+		return kept <= maxOwners
+	})
 }
 
 // SetRemove removes the locally observed adds of an element, and reports whether the

@@ -119,6 +119,9 @@ func (k *Keyspace) Renew(now time.Time, inc crdt.Inc, why Cause) (out Renewal) {
 func (k *Keyspace) superseded(c *crdt.Cell, nowMs int64) bool {
 	writing := k.rep.Replica().Inc() // ignore the cells that Renew has already rewritten
 	for _, other := range k.index.ByPath(nil, c.Key, c.Path) {
+		if c.Kind == crdt.KindSet && other.Kind == crdt.KindSet && other.Ephemeral() {
+			continue // each writer has its own add
+		}
 		if other.Dot.Inc != c.Dot.Inc && other.Dot.Inc != writing && k.visible(other, nowMs) && other.Compare(c) > 0 {
 			return true
 		}

@@ -141,3 +141,44 @@ func TestForwardedEphemeralWriteWarnsOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestEphemeralElementStaysWhileAnyWriterIsAlive(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		nodes := cluster.Form(nodetest.Shape{Agents: 3, Configure: func(c *node.Config) { c.RenewAfter = 30 * time.Second }})
+		setAt := func(m *nodetest.Machine) *client.Set {
+			s := client.SetOf(open(t, m, "k"), "s")
+			s.Ephemeral = true
+			return s
+		}
+		length := func() int64 {
+			nodetest.Settle(20 * time.Second)
+			v, err := open(t, nodes[2], "k").View(t.Context(), "s", nil)
+			if err != nil && !errors.Is(err, client.ErrNotFound) {
+				t.Fatal(err)
+			}
+			return int64(v.Len)
+		}
+		for _, m := range nodes[:2] {
+			must(setAt(m).Add(t.Context(), "e"))
+			nodetest.Settle(time.Second)
+		}
+		nodetest.Settle(2 * time.Minute) // both writers renew their incarnations
+		nodes[0].Crash()
+		if got := length(); got != 1 {
+			t.Errorf("after the crash of the first writer: got %d elements, want 1", got)
+		}
+		nodes[0].Start()
+		nodetest.AwaitReady(t, nodes...)
+		must(setAt(nodes[0]).Add(t.Context(), "e"))
+		nodetest.Settle(time.Second)
+		nodes[0].Crash()
+		if got := length(); got != 1 {
+			t.Errorf("after the crash of the latest writer: got %d elements, want 1", got)
+		}
+		nodes[1].Crash()
+		if got := length(); got != 0 {
+			t.Errorf("after the crash of both: got %d elements, want 0", got)
+		}
+	})
+}
