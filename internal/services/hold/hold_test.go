@@ -280,3 +280,16 @@ func TestQuietHoldSendsNoUnaskedLine(t *testing.T) {
 		}
 	})
 }
+
+func TestHoldEndsInFrozenKeyspace(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Form(nodetest.Shape{Agents: 1})[0]
+		h := must(m.Node.Hold(t.Context(), key("app", "v")))
+		must(m.Client(nil).ChangeSettings(t.Context(), "app", client.SettingsChange{Frozen: new(true)}))
+		want(t, "after the freeze", m, "app", "k=v")
+		if err := h.Close(); err != nil {
+			t.Error(err)
+		}
+		want(t, "after the end of the hold", m, "app", "")
+	})
+}

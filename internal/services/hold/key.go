@@ -148,8 +148,7 @@ func (k *heldKey) remove(ctx context.Context) error {
 	if errors.Is(err, client.ErrNotFound) {
 		// Other nodes may have removed the key because they considered this node gone. The
 		// node would then restore it, unless it has deleted the key itself.
-		_, err = k.keyspace.Delete(ctx, k.entry.Key, nil)
-		return err
+		return k.delete(ctx)
 	}
 	if err != nil {
 		return err
@@ -166,8 +165,21 @@ func (k *heldKey) remove(ctx context.Context) error {
 	case !e.Ephemeral && e.Expires.IsZero() && e.Type == client.TypeRegister:
 		// A concurrent plain value hides the held one, and a Delete would remove both.
 		_, err = k.keyspace.Put(ctx, k.entry.Key, e.Value, nil)
-		return err
+		return k.overrideFreeze(ctx, err, client.Change{Verb: client.VerbPut, Key: k.entry.Key, Value: e.Value})
 	}
-	_, err = k.keyspace.Delete(ctx, k.entry.Key, nil)
+	return k.delete(ctx)
+}
+
+func (k *heldKey) delete(ctx context.Context) error {
+	_, err := k.keyspace.Delete(ctx, k.entry.Key, nil)
+	return k.overrideFreeze(ctx, err, client.Change{Verb: client.VerbDelete, Key: k.entry.Key})
+}
+
+// overrideFreeze applies a change that has failed with err, if the cause was a freeze. The end of a
+// hold is like an expiry, which a freeze does not stop either.
+func (k *heldKey) overrideFreeze(ctx context.Context, err error, c client.Change) error {
+	if errors.Is(err, client.ErrFrozen) {
+		_, err = k.keyspace.Update(ctx, []client.Change{c}, &client.UpdateOptions{Override: true})
+	}
 	return err
 }
