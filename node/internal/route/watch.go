@@ -3,9 +3,12 @@ package route
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"strconv"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/keyspace/feed"
+	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 )
@@ -26,6 +29,15 @@ func (t *target) Watch(ctx context.Context, c *client.Call) (client.Watch, error
 	})
 }
 
+// resumesAtRevision reports whether o has the cursor of a strong keyspace. o may be nil.
+func resumesAtRevision(o *client.WatchOptions) bool {
+	if o == nil {
+		return false
+	}
+	_, err := strconv.ParseUint(string(o.From), 10, 64)
+	return err == nil
+}
+
 // openWatch opens a watch wherever the keyspace is currently served: locally or at
 // another node.
 func (t *target) openWatch(ctx context.Context, c *client.Call) (client.Watch, error) {
@@ -37,6 +49,8 @@ func (t *target) openWatch(ctx context.Context, c *client.Call) (client.Watch, e
 	switch {
 	case p.missing && c.Watch.Contents():
 		return nil, cfg.Replicas.MissingError(t.name)
+	case !p.strong && resumesAtRevision(c.Watch) && !cfg.Replicas.Status(holdings.Catalog).Verified:
+		return nil, fmt.Errorf("%w: the cursor is from a strong keyspace, and this node does not know all keyspaces yet", client.ErrJoining)
 	case p.missing:
 		return newPendingWatch(t, c)
 	case p.strong && c.Watch != nil && feed.CheckCursor(c.Watch.From) == nil:
