@@ -165,7 +165,8 @@ const maxAddrs = 64
 // addr may be a comma-separated list. Dial uses the first node that responds, and tries
 // the next one in parallel whenever an attempt takes more than half a second. When the
 // connection breaks or the node shuts down, the client moves to the next address in
-// round-robin order. It does not move back while that connection works.
+// round-robin order. It does not move back while that connection works. If a call or a watch
+// fails because the node reaches no quorum of a strong keyspace, the client moves to a node that does.
 //
 // Unless Lazy is set, Dial returns ErrUnavailable if no node is reachable, and
 // ErrDenied if the last node rejects the client or does not belong to the access
@@ -225,6 +226,9 @@ var errNotTried = fmt.Errorf("%w: the client is still connecting, and no node ha
 func (c *Client) keepConnected(ctx context.Context, cur *conn) {
 	for cur != nil {
 		start := time.Now()
+		if cn := cur; len(c.addrs) > 1 {
+			c.wg.Go(func() { c.searchOnOutages(cn) })
+		}
 		select {
 		case <-cur.failed:
 		case <-cur.draining:
@@ -239,6 +243,9 @@ func (c *Client) keepConnected(ctx context.Context, cur *conn) {
 		}
 		c.mu.Lock()
 		c.addrIndex = (c.addrIndex + 1) % len(c.addrs) // try the other nodes before this one again
+		if next := cur.successor.Load(); next != nil {
+			c.addrIndex = *next
+		}
 		c.mu.Unlock()
 		cur = c.reconnect(ctx)
 	}
@@ -330,6 +337,23 @@ func (c *Client) setConn(cn *conn, err error) {
 	c.changed = make(chan struct{})
 }
 
+// awaitMove returns true once the client is connected to another address than addr, or false when done is closed.
+func (c *Client) awaitMove(addr string, done <-chan struct{}) bool {
+	for {
+		c.mu.Lock()
+		cn, changed := c.conn, c.changed
+		c.mu.Unlock()
+		if cn != nil && cn.addr != addr {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-done:
+			return false
+		}
+	}
+}
+
 // discard marks cn as unusable, so that await no longer returns it. A call that sees
 // the connection fail uses discard, because keepConnected may not have noticed the
 // failure yet.
@@ -390,7 +414,7 @@ func (c *Client) connect(ctx context.Context, addr string) (*conn, error) {
 		nc.Close()
 		return nil, err
 	}
-	cn.member = member
+	cn.addr, cn.member = addr, member
 	c.wg.Go(cn.read)
 	c.wg.Go(func() {
 		cn.fail(cn.sender.Run(nc, 3*c.opts.PingInterval))

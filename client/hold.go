@@ -64,8 +64,8 @@ const (
 // If the client is on another machine, it sends keepalives, and the node allows it a
 // grace period of two seconds to reconnect.
 //
-// If the connection breaks or the node restarts, the hold creates the entry again by
-// itself, at the node to which the Client is then connected. ctx limits only the first
+// If the connection breaks, the node restarts, or the Client moves to another node, the hold creates
+// the entry again by itself, at the node to which the Client is then connected. ctx limits only the first
 // creation. Closing the Client closes the hold.
 //
 // If the entry cannot be created again within three seconds, for example because the node's disk
@@ -126,7 +126,7 @@ func (h *remoteHold) Close() error {
 // keep serves conn and its successors until ctx is done or the node refuses the entry.
 func (h *remoteHold) keep(ctx context.Context, conn *holdConn) error {
 	for {
-		err := conn.serve(ctx)
+		err := h.serve(ctx, conn)
 		if ctx.Err() != nil {
 			h.releaseErr = err
 			return ErrClosed
@@ -153,6 +153,21 @@ func (h *remoteHold) keep(ctx context.Context, conn *holdConn) error {
 	}
 }
 
+// serve is like conn.serve, but also fails when the Client moves to another node. A connection
+// without keepalives would not notice that its node hangs, and none notices that it is cut off.
+func (h *remoteHold) serve(ctx context.Context, conn *holdConn) error {
+	var mover sync.WaitGroup
+	defer mover.Wait()
+	done := make(chan struct{})
+	defer close(done)
+	mover.Go(func() {
+		if h.c.awaitMove(conn.addr, done) {
+			conn.net.Close()
+		}
+	})
+	return conn.serve(ctx)
+}
+
 // sameCode reports whether two errors have the same error codes. Their messages may differ. Only b may be nil.
 func sameCode(a, b error) bool {
 	for _, sentinel := range errorOf {
@@ -166,6 +181,7 @@ func sameCode(a, b error) bool {
 // A holdConn is one open request of the route POST /v1/hold.
 type holdConn struct {
 	net       net.Conn
+	addr      string         // of the node, as in Client.addrs
 	body      io.WriteCloser // of the request; a byte is a keepalive, and its end releases the entry
 	events    *json.Decoder
 	keepalive time.Duration // 0 if the node needs none
@@ -202,6 +218,7 @@ func (h *remoteHold) open(ctx context.Context) (*holdConn, error) {
 		nc.Close() // which also removes the entry, if the node has created it
 		return nil, err
 	}
+	conn.addr = addr
 	return conn, nil
 }
 

@@ -64,7 +64,7 @@ func RunAsLeader(ctx context.Context, s Strong, election string, o *LeaderOption
 			err = fmt.Errorf("%w: %w", ErrUnavailable, err) // the servers accept leases again once they have space
 		}
 		switch {
-		case !isOutage(err) && !isAny(err, ErrSessionLost, ErrNotHeld):
+		case !isOutage(err) && !isAny(err, ErrSessionLost, ErrNotHeld, ErrWriteConcern, ErrNotCaughtUp):
 			return err
 		case ctx.Err() != nil:
 			return ctx.Err()

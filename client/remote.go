@@ -134,6 +134,9 @@ func (c *Client) roundTrip(ctx context.Context, call *Call, a *rawReply) error {
 			timeout = max(left-min(left/8, replyMargin), time.Microsecond)
 		}
 		sent, err := cn.call(ctx, call, timeout, a)
+		if failure := cmp.Or(err, a.err); failure != nil && (isOutage(failure) || errors.Is(failure, context.DeadlineExceeded)) {
+			c.noteOutage(cn, call)
+		}
 		if err == nil {
 			if cn.member != "" && a.err == nil && call.serverOnly() {
 				return fmt.Errorf("%w: node %s is not a server, so its reply to operation %v cannot be trusted: only servers may execute that operation. Connect to a server", ErrDenied, cn.member, call.Op)

@@ -64,6 +64,7 @@ type remoteWatch struct {
 
 	// The remaining fields are owned by the goroutine that calls Next.
 	view    *view
+	conn    *conn   // of the latest stream
 	table   *string // the ID of the placement table whose revisions view has seen, or ""
 	pending []Event // events that Next has yet to return
 	failed  error   // permanent error
@@ -95,6 +96,9 @@ func (w *remoteWatch) Next(ctx context.Context) (Event, error) {
 		case err == nil && ev.Type == EventHeartbeat:
 			if since, ok := op.ParseStaleNotice(string(ev.Reason), time.Now()); ok {
 				w.nodeStale.Store(&since)
+				if !since.IsZero() && *w.table != "" { // only a strong keyspace has a table
+					w.c.noteOutage(w.conn, &w.call)
+				}
 			}
 		case err == nil:
 			w.backoff = 0
@@ -240,9 +244,12 @@ func (w *remoteWatch) connect(ctx context.Context) error {
 			if c.isClosed() {
 				err = ErrClosed
 			}
+		} else if isOutage(err) {
+			c.noteOutage(cn, &call)
 		}
 		return err
 	}
+	w.conn = cn
 	w.view.accepted()
 	if opts.From != "" && table != "" && *w.table != "" && table != *w.table {
 		s.close()
