@@ -22,11 +22,11 @@ type harmError struct{ error }
 // still set, and the next step returns to it.
 func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 	state := s.dir.State()
-	// A return to the files that ran here before needs no node and no check. They also stay if
-	// their reload fails, as it does if the rejected push has made the service exit.
-	returning := p.ID == "" || p.ID == state.Fallback.ID && s.dir.Has(p.ID)
-	if !returning && s.Once && s.Reload == nil && s.dir.Refused(p.ID) { // nothing would notice that the service fails again
-		return errors.New("its reload has failed on this host before; only a sync with --reload tries it again")
+	returning := s.returnsTo(p)
+	if !returning && s.atBoot() {
+		if err := s.checkNotRefused(ctx, p); err != nil {
+			return err
+		}
 	}
 	if !returning {
 		if err := s.prepare(ctx, p); err != nil {
@@ -42,14 +42,11 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 		return errors.Join(err, s.revert(ctx))
 	}
 	if s.reloadErr = s.reload(ctx); s.reloadErr != nil && !returning {
-		cause := fmt.Errorf("the reload failed: %w", s.reloadErr)
-		err := s.revert(ctx)
-		if err == nil && s.reloadErr == nil && p.State == plan.Complete {
-			s.note("record the failed reload", s.dir.MarkRefused(p.ID))
-		}
-		return harmError{errors.Join(cause, err)}
+		return s.revertFailedReload(ctx, p)
 	}
 	switch {
+	case !returning && s.atBoot():
+		state.Fallback = s.bootFallback()
 	case returning || p.State == plan.Complete:
 		state.Fallback = plan.Push{}
 	case state.Fallback.ID == "" && !s.skips(state.Live.ID):
@@ -57,6 +54,22 @@ func (s *syncer) apply(ctx context.Context, p plan.Push) error {
 	}
 	state.Live, state.Switching = p, false
 	return s.dir.Save(state)
+}
+
+// returnsTo reports whether p has the files that ran here before. They need no node and no check. They
+// also stay if their reload fails, as it does if the rejected push has made the service exit.
+func (s *syncer) returnsTo(p plan.Push) bool {
+	return p.ID == "" || p.ID == s.dir.State().Fallback.ID && s.dir.Has(p.ID)
+}
+
+// revertFailedReload undoes the switch to p, whose reload has failed with s.reloadErr, and returns the reason.
+func (s *syncer) revertFailedReload(ctx context.Context, p plan.Push) error {
+	cause := fmt.Errorf("the reload failed: %w", s.reloadErr)
+	err := s.revert(ctx)
+	if err == nil && s.reloadErr == nil && p.State == plan.Complete {
+		s.note("record the failed reload", s.dir.MarkRefused(p.ID))
+	}
+	return harmError{errors.Join(cause, err)}
 }
 
 // prepare writes the files of a push next to the live ones, and checks them.

@@ -4,9 +4,12 @@ package files
 
 import (
 	"maps"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -24,6 +27,132 @@ func TestBootSkipsPushThatTheServiceHasRefused(t *testing.T) {
 		}
 		nodetest.Settle(time.Minute)
 		wantError(t, f.startPush(h.Machine, bad, "", pushOptions{IfChanged: true}).wait(), "it failed on "+h.Name())
+	})
+}
+
+func TestBootSkipsPushThatOtherHostsHaveRefused(t *testing.T) {
+	runLayouts(t, 3, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0], f.agents[1])
+		up, down := f.hosts[0], f.hosts[1]
+		f.push(up.Machine, v1)
+		down.kill()
+		nodetest.Settle(time.Second)
+		wantError(t, f.startPush(up.Machine, unloadable, "", pushOptions{}).wait(), "cannot bind")
+		nodetest.Settle(time.Second)
+		fresh := &host{Machine: f.agents[2], f: f, dir: t.TempDir(), stateDir: t.TempDir(), copies: f.copies}
+		for _, h := range []*host{down, fresh} {
+			wantError(t, h.syncAtBoot(), "its reload has failed on "+up.Name())
+			h.wantFiles(v1)
+		}
+	})
+}
+
+func TestBootAppliesPushThatWorksOnAnyHost(t *testing.T) {
+	runFleet(t, 3, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		odd, down := f.hosts[0], f.hosts[1]
+		f.push(odd.Machine, v1)
+		down.kill()
+		odd.failReload.Store(true)
+		wantError(t, f.startPush(odd.Machine, v2, "", pushOptions{}).wait(), "cannot bind")
+		nodetest.Settle(time.Second)
+		must(t, down.syncAtBoot())
+		down.wantFiles(v2)
+	})
+}
+
+var unloadable = tree{"verdict": "fail reload"}
+
+func (h *host) wantFiles(want tree) {
+	h.f.t.Helper()
+	if got := readTree(h.dir); !maps.Equal(got, want) {
+		h.f.t.Errorf("%s has the files %q, want %q", h.Name(), got, want)
+	}
+}
+
+// bootInto stops sync, and applies at boot a push that no host has tried.
+func (h *host) bootInto(files tree) {
+	h.f.t.Helper()
+	h.kill()
+	nodetest.Settle(time.Second)
+	h.f.push(h.Machine, files)
+	must(h.f.t, h.syncAtBoot())
+	h.wantFiles(files)
+}
+
+func TestSyncRevertsUntriedPush(t *testing.T) {
+	runLayouts(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0])
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.bootInto(tree{"verdict": "fail reload", "first": ""})
+		h.bootInto(unloadable)
+		h.start()
+		nodetest.Settle(startTimeout + 2*idleEvery)
+		h.wantFiles(v1)
+		f.wantStatus("failed .*cannot bind")
+		h.kill()
+		wantError(t, h.syncAtBoot(), "its reload has failed on this host before")
+
+		h.bootInto(tree{"verdict": "fail reload", "third": ""})
+		o := h.syncOptions()
+		o.Once, o.Disk.BeforeStep = true, nil
+		wantError(t, Sync(t.Context(), o), "cannot bind")
+		h.wantFiles(v1)
+	})
+}
+
+func TestSyncRevertsUntriedAdoption(t *testing.T) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
+		own := tree{"verdict": "original"}
+		h := &host{Machine: f.agents[0], f: f, dir: writeTree(t, own), stateDir: t.TempDir(), copies: true, onStep: func() {}, kill: func() {}}
+		f.hosts = append(f.hosts, h)
+		h.bootInto(unloadable)
+		h.start()
+		f.await(own, h)
+	})
+}
+
+func TestUntriedPushAwaitsTheService(t *testing.T) {
+	runLayouts(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0])
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.bootInto(v2)
+		h.down.Store(true)
+		h.start()
+		nodetest.Settle(startTimeout - idleEvery)
+		h.wantFiles(v2)
+		nodetest.Settle(time.Minute)
+		h.wantFiles(v1) // a service manager can start the service on these
+		h.down.Store(false)
+		nodetest.Settle(time.Minute)
+		f.await(v2, h)
+	})
+}
+
+func TestReloadOrErasureEndsTheFallback(t *testing.T) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0])
+		h := f.hosts[0]
+		wantTrees := func(want int) {
+			t.Helper()
+			if trees, err := os.ReadDir(filepath.Join(h.dir, plan.StateDir, "trees")); len(trees) != want {
+				t.Errorf("got %d trees, want %d: %v", len(trees), want, err)
+			}
+		}
+		f.push(h.Machine, v1)
+		h.bootInto(v2)
+		wantTrees(2)
+		h.start()
+		nodetest.Settle(2 * idleEvery)
+		wantTrees(1)
+
+		h.bootInto(v1)
+		erasure := plan.Erasure{Format: plan.Format, Path: ".env", TimeMs: time.Now().UnixMilli()}
+		must(t, f.store(h.Machine).put(t.Context(), site.erasureKey(erasure.Path), erasure.Encode(), nil))
+		must(t, h.syncAtBoot())
+		wantTrees(1)
 	})
 }
 

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/files/livedir"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
@@ -54,6 +53,8 @@ type syncer struct {
 	dir     *livedir.Dir
 	conn    *connection // nil while there is none
 	changed chan struct{}
+	began   time.Time
+	overdue bool // Timeout has passed, so this step is the last of a run with Once
 
 	setbacks     map[string]setback // by push ID; a restart forgets them, and so retries every push
 	history      plan.History       // as of the current step
@@ -86,10 +87,11 @@ func Sync(ctx context.Context, o SyncOptions) (err error) {
 	defer s.disconnect()
 	s.Logger.Info("syncing a directory", "dir", s.dir.Path(), "state", s.dir.Location())
 	s.note("restore the files", s.resume())
-	for began := time.Now(); ctx.Err() == nil; {
+	for s.began = time.Now(); ctx.Err() == nil; {
+		s.overdue = o.Timeout > 0 && time.Since(s.began) >= o.Timeout
 		pause := s.step(ctx)
 		if o.Once && pause > 0 {
-			if over, err := s.outcome(); over || o.Timeout > 0 && time.Since(began) >= o.Timeout {
+			if over, err := s.outcome(); over || s.overdue {
 				return err
 			}
 		}
@@ -125,11 +127,12 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	s.informed = s.conn != nil && s.conn.inSync()
 	s.history, err = s.refresh()
 	s.note(readActivity, errors.Join(err, s.refreshErasures()))
+	s.note("delete the fallback", s.releaseFallback())
 	s.eraseSaved(ctx)
 	s.observeHealth(ctx)
 
 	state, target := s.dir.State(), s.target(ctx)
-	if target.ID != state.Live.ID && !s.skips(target.ID) && !state.Switching {
+	if target.ID != state.Live.ID && !s.skips(target.ID) && !state.Switching && !s.awaitsReports(target) {
 		if s.skips(state.Live.ID) {
 			s.report(ctx) // stop the rollout before the revert, which may be slow
 		}
@@ -140,6 +143,9 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	}
 	if !time.Now().Before(s.repairAt) {
 		s.repair(ctx)
+	}
+	if s.reloadErr != nil && s.untried() {
+		s.handleFailedStart(ctx)
 	}
 	if s.informed {
 		s.note("update the ledger", s.forgetEdits())
@@ -163,14 +169,20 @@ func (s *syncer) target(ctx context.Context) plan.Push {
 	current, _ := s.history.Current()
 	var err error
 	if target.ID == "" && state.Live.ID == "" && s.setbacks[current.ID].failed && s.conn != nil {
-		var reports []client.Entry
-		reports, err = s.conn.list(ctx, s.Source.hostsPrefix(), nil)
-		if p, ok := s.history.Substitute(s.conn.decodeHosts(slices.Values(reports))); ok && err == nil {
+		var hosts []plan.Host
+		hosts, err = s.readHosts(ctx)
+		if p, ok := s.history.Substitute(hosts); ok && err == nil {
 			target = p
 		}
 	}
 	s.note("read what the other hosts run", err)
 	return target
+}
+
+// readHosts returns the reports of all hosts. s.conn must not be nil.
+func (s *syncer) readHosts(ctx context.Context) ([]plan.Host, error) {
+	entries, err := s.conn.list(ctx, s.Source.hostsPrefix(), nil)
+	return s.conn.decodeHosts(slices.Values(entries)), err
 }
 
 func (s *syncer) pause() time.Duration {
@@ -239,8 +251,10 @@ func (s *syncer) refresh() (history plan.History, err error) {
 	}
 	history = plan.Merge(history, slices.DeleteFunc([]plan.Push{old.Live, old.Fallback}, func(p plan.Push) bool { return p.ID == "" }))
 	state.Live, _ = history.Find(old.Live.ID)
-	state.Fallback, _ = history.Find(old.Fallback.ID)
-	if state.Live.State == plan.Complete || state.Fallback.State == plan.Withdrawn {
+	if old.Fallback.ID != "" {
+		state.Fallback, _ = history.Find(old.Fallback.ID)
+	}
+	if state.Live.State == plan.Complete && old.Live.State != plan.Complete || state.Fallback.State == plan.Withdrawn {
 		state.Fallback = plan.Push{}
 	}
 	if state.Host != old.Host || state.Live.Revision != old.Live.Revision || state.Fallback.Revision != old.Fallback.Revision {

@@ -23,8 +23,8 @@ func (s *store) RequireReload() error { return s.replaceFile(needsReloadPath, ni
 // MarkRefused records that the service has failed to reload a push, although it reloads the previous files.
 func (s *store) MarkRefused(id string) error { return s.replaceFile(refusedPath, []byte(id)) }
 
-// Refused reports whether id is that of the last call to MarkRefused, even by an earlier process.
-func (s *store) Refused(id string) bool {
-	data, err := s.root.ReadFile(refusedPath)
-	return err == nil && string(data) == id
+// Refused returns the ID of the last call to MarkRefused, even by an earlier process, or "".
+func (s *store) Refused() string {
+	data, _ := s.root.ReadFile(refusedPath) // the file is usually absent
+	return string(data)
 }

@@ -45,7 +45,8 @@ type State struct {
 	Host   string `json:"host,omitempty"`
 	// Live is the last push that was applied successfully.
 	Live plan.Push `json:"live,omitzero"`
-	// Fallback is the push to return to while Live is not complete.
+	// Fallback is the push to return to while Live is not complete, or has had no reload since a run at boot
+	// applied it. In the latter case, a complete push without an ID stands for the host's original files.
 	Fallback plan.Push `json:"fallback,omitzero"`
 	// Switching means that the directory or the service may have another push than Live.
 	Switching bool `json:"switching,omitempty"`

@@ -24,6 +24,7 @@ type Report struct {
 	Unhealthy string `json:"unhealthy,omitempty"` // while Verifying: why the service is not healthy
 	Drained   bool   `json:"drained,omitempty"`   // while Verifying: the service is in maintenance
 	Expired   string `json:"expired,omitempty"`   // a push that is staged for this host, but abandoned by the host's clock
+	Refused   string `json:"refused,omitempty"`   // the last complete push whose reload has failed, although that of the previous files has succeeded
 	// ExtraWaitMs, while Verifying, extends the timeout of the stage by the wait for health results from after the reload.
 	ExtraWaitMs int64 `json:"extra_wait_ms,omitempty"`
 }
@@ -57,6 +58,19 @@ func (h Host) Departed(hasLeft map[string]bool) bool {
 // Runs reports whether the host has applied and verified a push, and can still be heard.
 func (h Host) Runs(id string) bool {
 	return h.Online && h.Live == id && !h.Verifying && h.Skipped != id
+}
+
+// RefusedBy returns the names of the hosts whose service has refused a push, or nil if it works on any host.
+func RefusedBy(id string, hosts []Host) (names []string) {
+	for _, h := range hosts {
+		switch {
+		case h.Live == id && h.Skipped != id && !h.Once: // a run with --once may have had no reload command
+			return nil
+		case h.Refused == id:
+			names = append(names, h.Name)
+		}
+	}
+	return names
 }
 
 // A Condition summarizes a host for people.

@@ -1,0 +1,107 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/meshkv/meshkv/internal/cli/files/plan"
+)
+
+// A run at boot has no reload command, so it cannot notice that the service fails to start. It therefore
+// avoids the pushes that a service has refused, and leaves any other push untried: the previous files
+// remain the fallback until a later run has reloaded the service.
+
+// startTimeout is how long the service may take to start after a boot, and to accept a reload.
+const startTimeout = 30 * time.Second
+
+func (s *syncer) atBoot() bool { return s.Once && s.Reload == nil }
+
+// awaitsReports reports whether a run at boot must delay a push, because the node may have
+// received its record, but not yet the reports of the hosts that have tried it.
+func (s *syncer) awaitsReports(p plan.Push) bool {
+	return s.atBoot() && !s.informed && !s.overdue && !s.returnsTo(p)
+}
+
+// checkNotRefused fails if the service has refused p on this host, or on all hosts that have tried it.
+func (s *syncer) checkNotRefused(ctx context.Context, p plan.Push) error {
+	const advice = "only a sync with --reload tries it"
+	if s.dir.Refused() == p.ID {
+		return errors.New("its reload has failed on this host before; " + advice + " again")
+	}
+	if s.conn == nil {
+		return incompleteError{errNoConnection}
+	}
+	hosts, err := s.readHosts(ctx)
+	if err != nil {
+		return incompleteError{err}
+	}
+	if names := plan.RefusedBy(p.ID, hosts); len(names) > 0 {
+		return fmt.Errorf("its reload has failed on %s, and succeeded on no host; %s here", plan.ListNames(names), advice)
+	}
+	return nil
+}
+
+// bootFallback returns the fallback for the push that a run at boot has just switched to.
+func (s *syncer) bootFallback() plan.Push {
+	switch state := s.dir.State(); {
+	case state.Fallback.State == plan.Complete:
+		return state.Fallback
+	case state.Live.State == plan.Complete:
+		return state.Live
+	case state.Live.ID == "" && s.dir.Adopted():
+		return plan.Push{State: plan.Complete} // the host's original files
+	}
+	return plan.Push{}
+}
+
+// untried reports whether a run at boot has applied the live push, and the host can still return from it.
+func (s *syncer) untried() bool {
+	state := s.dir.State()
+	if state.Live.State != plan.Complete || state.Fallback.State != plan.Complete || !s.dir.NeedsReload() {
+		return false
+	}
+	if s.Reload == nil && !s.Once { // this service needs no reload
+		return false
+	}
+	if state.Fallback.ID == "" {
+		return s.dir.Adopted()
+	}
+	erased := slices.ContainsFunc(s.erasures, func(e plan.Erasure) bool { return e.TimeMs > state.Fallback.TimeMs })
+	return !erased && s.dir.Has(state.Fallback.ID)
+}
+
+// releaseFallback deletes the fallback of a complete push, unless that push is untried.
+func (s *syncer) releaseFallback() error {
+	state := s.dir.State()
+	if state.Live.State != plan.Complete || state.Fallback.State == "" || s.untried() {
+		return nil
+	}
+	state.Fallback = plan.Push{}
+	return errors.Join(s.dir.Save(state), s.dir.Prune())
+}
+
+// handleFailedStart repeats the failed reload of an untried push while the service may be starting.
+// After that, it rejects the push as if this run had applied it.
+func (s *syncer) handleFailedStart(ctx context.Context) {
+	if !s.Once && time.Since(s.began) < startTimeout {
+		s.repairAt, s.repairReload = time.Time{}, retryTimer{}
+		return
+	}
+	state := s.dir.State()
+	failed := state.Live
+	state.Live, state.Fallback, state.Switching = state.Fallback, plan.Push{}, true
+	if state.Live.ID == "" {
+		state.Live = plan.Push{}
+	}
+	err := s.dir.Save(state)
+	s.note("return to the previous files", err)
+	if err != nil {
+		return
+	}
+	s.setBack(failed, s.revertFailedReload(ctx, failed))
+	s.hashFiles()
+	s.note("delete old files", s.dir.Prune())
+}
