@@ -16,7 +16,7 @@ func subjectsOf(p operator.Procedure) (names []string) {
 	switch p {
 	case operator.MovePrefix:
 		return []string{movedFeature}
-	case operator.Push, operator.PushBack:
+	case operator.Push, operator.PushBack, operator.Reboot:
 		return []string{filesFeature}
 	case operator.Drain:
 		return []string{discoveryFeature}
@@ -108,7 +108,7 @@ func (r *faultRun) dispatch(s operator.Step) {
 		operator.Mistake: r.makeMistake, operator.Undo: r.repair, operator.Rollback: r.repair, operator.RollbackFile: r.repair,
 		operator.RestoreKeys: r.repair, operator.Import: r.repair, operator.Remove: r.removeAndRestore, operator.Erase: r.erase,
 		operator.Rejoin: r.rejoin, operator.MovePrefix: r.movePrefix, operator.Push: r.push, operator.PushBack: r.pushBack,
-		operator.Salvage: r.salvage, operator.Reload: r.reload, operator.Drain: r.drain,
+		operator.Reboot: r.reboot, operator.Salvage: r.salvage, operator.Reload: r.reload, operator.Drain: r.drain,
 		operator.RotateToken: r.rotateToken, operator.ReleaseLock: r.releaseLock, operator.CopyRedis: r.copyRedis,
 	}
 	if len(r.features) > 0 {

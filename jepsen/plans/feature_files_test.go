@@ -71,22 +71,33 @@ func readSite(dir string) (string, error) {
 	return string(text), err
 }
 
-// superviseSync starts every other host with --copy, and changes a host over on request.
+// superviseSync starts every other host with --copy, and changes a host over or stops it on request.
 func (r *faultRun) superviseSync(ctx context.Context, h *host) {
 	copies := h.node.number%2 == 0
 	if err := os.Mkdir(h.dir, 0o700); err == nil && copies { // the mode permits a change to links
 		r.writeFile(filepath.Join(h.dir, siteLink), "to be adopted")
 	}
-	for ; ctx.Err() == nil; copies = !copies {
+	for ctx.Err() == nil {
 		running, stop := context.WithCancel(ctx)
 		var process sync.WaitGroup
 		process.Go(func() { r.syncFiles(running, h, copies) })
+		var request shutdown
 		select {
 		case <-ctx.Done():
 		case <-h.changeOver:
+		case request = <-h.shutdowns:
 		}
 		stop()
 		process.Wait()
+		if request.stopped == nil {
+			copies = !copies
+			continue
+		}
+		request.stopped <- copies
+		select {
+		case <-ctx.Done():
+		case <-request.booted:
+		}
 	}
 }
 
@@ -150,13 +161,10 @@ func (r *faultRun) pushBad(at *managedNode, args []string, contents string) {
 	}
 }
 
-// syncFiles calls the package behind "files sync", because a real check or reload would stop virtual time.
-func (r *faultRun) syncFiles(ctx context.Context, h *host, copies bool) {
-	var reloads atomic.Int64
-	var restarts sync.WaitGroup
-	defer restarts.Wait()
+// syncOptions returns the options of a host's "files sync", without a reload command.
+func (r *faultRun) syncOptions(h *host, copies bool) files.SyncOptions {
 	source, _ := files.ParseAddress(filesAddress) // a valid constant
-	err := files.Sync(ctx, files.SyncOptions{
+	return files.SyncOptions{
 		Source: source, Dir: h.dir, Logger: slog.New(slog.NewTextHandler(prefixWriter{"sync@" + h.node.name + " ", &r.log}, nil)),
 		Disk: livedir.Options{Copy: copies, StateDir: h.dir + "-state"},
 		Dial: func(ctx context.Context) (files.Node, error) {
@@ -169,26 +177,35 @@ func (r *faultRun) syncFiles(ctx context.Context, h *host, copies bool) {
 			}
 			return err
 		},
-		Reload: func(_ context.Context, dir string) error {
-			text, err := readSite(dir)
-			h.loaded.Store(text, true)
-			if strings.Contains(text, string(operator.Unloadable)) {
-				return errors.New("cannot bind")
-			}
-			broken, slow := strings.Contains(text, string(operator.Broken)), strings.Contains(text, string(operator.Slow))
-			reload := reloads.Add(1)
-			h.site.setRunning(!broken && !slow)
-			if slow {
-				restarts.Go(func() {
-					time.Sleep(restartTime)
-					if reloads.Load() == reload { // a later file may be broken
-						h.site.setRunning(true)
-					}
-				})
-			}
-			return err
-		},
-	})
+	}
+}
+
+// syncFiles calls the package behind "files sync", because a real check or reload would stop virtual time.
+func (r *faultRun) syncFiles(ctx context.Context, h *host, copies bool) {
+	var reloads atomic.Int64
+	var restarts sync.WaitGroup
+	defer restarts.Wait()
+	o := r.syncOptions(h, copies)
+	o.Reload = func(_ context.Context, dir string) error {
+		text, err := readSite(dir)
+		h.loaded.Store(text, true)
+		if strings.Contains(text, string(operator.Unloadable)) {
+			return errors.New("cannot bind")
+		}
+		broken, slow := strings.Contains(text, string(operator.Broken)), strings.Contains(text, string(operator.Slow))
+		reload := reloads.Add(1)
+		h.site.setRunning(!broken && !slow)
+		if slow {
+			restarts.Go(func() {
+				time.Sleep(restartTime)
+				if reloads.Load() == reload { // a later file may be broken
+					h.site.setRunning(true)
+				}
+			})
+		}
+		return err
+	}
+	err := files.Sync(ctx, o)
 	if ctx.Err() == nil {
 		r.oracle.Report(operator.Violationf(operator.NoRecovery, "files: sync on %s has exited: %v", h.node, err))
 	}

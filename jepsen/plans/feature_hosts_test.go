@@ -37,7 +37,8 @@ type host struct {
 	stop    func()
 
 	changeOver chan struct{} // restarts "files sync" with the other layout
-	loaded     sync.Map      // has the contents of siteFile at each reload as keys
+	shutdowns  chan shutdown
+	loaded     sync.Map // has the contents of siteFile at each reload as keys
 }
 
 // A service is a server that a health check connects to. It listens on the workstation, so that it
@@ -171,7 +172,7 @@ func (r *faultRun) updateHosts() {
 
 func (r *faultRun) startHost(n *managedNode) *host {
 	h := &host{services: r.services[n], node: n, conn: n.conn, addr: n.addr, dir: filepath.Join(r.dir, n.sys.Machine.Name())}
-	h.changeOver = make(chan struct{}, 1)
+	h.changeOver, h.shutdowns = make(chan struct{}, 1), make(chan shutdown)
 	h.services.setRunning(true)
 	if r.feature(ownersFeature) != nil {
 		h.members = client.NewMembership(h.conn, nil)

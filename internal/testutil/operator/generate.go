@@ -33,7 +33,7 @@ func pickProcedure(rng *rand.Rand, servers int, secured bool) procedureSpec {
 
 func drawOptions(rng *rand.Rand, spec procedureSpec) (options []Option) {
 	for _, o := range spec.options {
-		if rng.Float64() < probability(o) {
+		if rng.Float64() < probability(spec.name, o) {
 			options = append(options, o)
 		}
 	}
@@ -41,7 +41,10 @@ func drawOptions(rng *rand.Rand, spec procedureSpec) (options []Option) {
 }
 
 // probability returns how often a step has an option that its procedure allows.
-func probability(o Option) float64 {
+func probability(p Procedure, o Option) float64 {
+	if p == Reboot && o == Unloadable {
+		return 0.8
+	}
 	switch o {
 	case Agent, Leader, Rejected, Drained, Unloadable:
 		return 0.2

@@ -98,6 +98,7 @@ const (
 	MovePrefix  Procedure = "move-prefix"  // move the Consul prefix to the other keyspace
 	Push        Procedure = "push"         // push files
 	PushBack    Procedure = "push-back"    // push files, and return to the earlier ones
+	Reboot      Procedure = "reboot"       // push files, and reboot a host; with Lagging, it is down during the push, and with Whole, all hosts reboot
 	Salvage     Procedure = "salvage"      // damage a node's store, and salvage it
 	Reload      Procedure = "reload"       // reload a node's configuration
 	Drain       Procedure = "drain"        // register a service, put it into maintenance, and deregister it; with Restart, also on a full disk
@@ -190,6 +191,7 @@ var procedures = []procedureSpec{
 	{name: MovePrefix, options: []Option{Agent, Busy}},
 	{name: Push, options: []Option{Agent, Staged, Rejected, Broken, Slow, Drained, Unloadable, ChangeOver}},
 	{name: PushBack, options: []Option{Agent}},
+	{name: Reboot, options: []Option{Agent, Unloadable, Lagging, Whole}},
 	{name: Salvage, options: []Option{Agent, Kill}},
 	{name: Reload, options: []Option{Agent, Busy}},
 	{name: Drain, options: []Option{Agent, Restart}},
