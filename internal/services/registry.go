@@ -222,7 +222,7 @@ func (r *registry) install(id string, next *definition) {
 		if r.checks[def.ID] == nil {
 			state, known := states[def.ID]
 			if !known {
-				state.status = def.Status
+				state = r.initialState(id, &def)
 			}
 			r.startCheck(&check{checkState: state, def: def, script: next.scripts[def.ID], serviceID: id})
 		}

@@ -189,11 +189,10 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := a.serveRedis(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
-	if _, err := a.declareServices(fromFiles); err != nil {
+	unfinished, err := a.declareAtStart(fromFiles)
+	if err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
-	a.skippedFiles, a.misspelled = fromFiles.Skipped, fromFiles.Misspelled
-	c.onServiceFiles(s.ServiceFiles, a.reloadServiceFiles)
 	a.startBridge(ctx, bridged)
 	if err := a.serveConsul(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
@@ -201,6 +200,13 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := a.serveDNS(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
+	if unfinished { // after DNS has started, because it runs checks
+		if err := a.finishHandovers(ctx, fromFiles); err != nil {
+			return nil, errors.Join(err, a.Stop(ctx))
+		}
+	}
+	a.skippedFiles, a.misspelled = fromFiles.Skipped, fromFiles.Misspelled
+	c.onServiceFiles(s.ServiceFiles, a.reloadServiceFiles)
 	a.tasks = append(a.tasks,
 		func(ctx context.Context) { runWatchdog(ctx, a.node) },
 		func(ctx context.Context) { reportReadiness(ctx, a.node.NotReady) },

@@ -135,10 +135,10 @@ func Services(consul Catalog, meshkv client.ServiceResult) Report {
 		c.Notes = append(c.Notes, "both systems have a registration, to drain or remove separately, for "+list(c.twins))
 	}
 	if len(c.overridden) > 0 {
-		c.Notes = append(c.Notes, "with enable_tag_override, a changed tag reaches meshkv only when Consul's agent syncs, and a move brings back the registered tags of "+list(c.overridden))
+		c.Notes = append(c.Notes, "with enable_tag_override, a changed tag reaches meshkv only when Consul's agent syncs, for "+list(c.overridden))
 	}
 	if consul.TLSForChecks {
-		c.Notes = append(c.Notes, "with enable_agent_tls_for_checks, a moved HTTPS or gRPC check fails unless the system trusts its CA, because meshkv's checks use only the system's CAs, and no client certificate")
+		c.Notes = append(c.Notes, "enable_agent_tls_for_checks does not apply to the checks that applications register at meshkv; start its agents with SSL_CERT_FILE set to Consul's ca_file")
 	}
 	var unseen []string
 	for _, m := range consul.Members {
@@ -209,7 +209,7 @@ func (c *comparison) compareNodes(entries []Entry, nodes []client.ServiceNode) {
 			continue
 		}
 		if !strings.EqualFold(e.Node.Address, n.Address) {
-			c.Notes = append(c.Notes, fmt.Sprintf("the node %s has the address %s in Consul, but %s in meshkv, which its services without an address get when they move; set --advertise, or give them one",
+			c.Notes = append(c.Notes, fmt.Sprintf("the node %s has the address %s in Consul, but %s in meshkv, which applications get if they register there without an address; set --advertise, or give them one",
 				n.Name, e.Node.Address, n.Address))
 		}
 		var keys []string

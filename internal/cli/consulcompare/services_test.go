@@ -66,7 +66,7 @@ func TestNotesOnWhatAMoveWouldChange(t *testing.T) {
 	in := client.ServiceInstance{Service: client.Service{Name: "db", ID: "db", Address: "10.0.0.5", EnableTagOverride: true}, Node: n, Status: client.CheckPassing}
 	in.Checks = []client.CheckResult{{ID: services.BridgeCheck + "db"}}
 	got := Services(Catalog{Entries: []Entry{e}, TLSForChecks: true}, client.ServiceResult{Nodes: []client.ServiceNode{n}, Instances: []client.ServiceInstance{in}})
-	for _, want := range []string{"enable_agent_tls_for_checks", "10.0.0.5 in Consul, but 10.0.0.1", "the metadata rack;", "registered tags of db on a"} {
+	for _, want := range []string{"enable_agent_tls_for_checks", "10.0.0.5 in Consul, but 10.0.0.1", "the metadata rack;", "syncs, for db on a"} {
 		if len(got.Differences) > 0 || !strings.Contains(fmt.Sprint(got.Notes), want) {
 			t.Errorf("got %+v, want only a note with %q", got, want)
 		}

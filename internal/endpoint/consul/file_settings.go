@@ -38,7 +38,8 @@ var replacements = []struct{ settings, advice string }{
 		`use "meshkv init" and "meshkv join", which secure a cluster with its own certificates`},
 	{"acl acl_datacenter acl_default_policy acl_down_policy acl_token acl_agent_token acl_master_token",
 		`use "meshkv init" to secure the cluster, and "meshkv token" to grant permissions`},
-	{"enable_agent_tls_for_checks", "checks use only the system's CAs, so add yours there; a client certificate needs a script check"},
+	{"enable_agent_tls_for_checks", "checks use the system's CAs, so add yours there or set SSL_CERT_FILE; a client certificate needs a script check"},
+	{"server_name", "set tls_server_name in each check that needs it"},
 	{"watches", `run "consul watch" as a process of its own`},
 }
 

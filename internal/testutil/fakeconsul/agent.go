@@ -70,6 +70,15 @@ func (a *Agent) Register(name, id string, port int) {
 	a.locked(func() { a.services[id] = consulclient.Service{ID: id, Service: name, Port: port} })
 }
 
+// OverrideTags sets the tags of an instance, as a change in the catalog does with EnableTagOverride.
+func (a *Agent) OverrideTags(id string, tags ...string) {
+	a.locked(func() {
+		s := a.services[id]
+		s.Tags, s.EnableTagOverride = tags, true
+		a.services[id] = s
+	})
+}
+
 // Deregister removes an instance with its checks.
 func (a *Agent) Deregister(id string) { a.locked(func() { a.deregister(id) }) }
 
