@@ -39,7 +39,7 @@ func TestSearch(t *testing.T) {
 	defer file.Close()
 	search, covered := newSearch(), make(operator.Coverage)
 	if *focusOnFiles {
-		search.Focus, search.Probe = filesFeature, operator.Push
+		search.Focus, search.Probes = filesFeature, []operator.Procedure{operator.Push, operator.Push, operator.Reboot}
 	}
 	if err := covered.Read(file); err != nil {
 		t.Fatal(err)

@@ -16,9 +16,9 @@ type Search struct {
 	Excludes func(Pair) bool
 	// Exclusive lists workloads of which a plan may have only one.
 	Exclusive []string
-	// Focus, if set, is a workload that every plan has. The procedure Probe then follows each step.
-	Focus string
-	Probe Procedure
+	// Focus, if set, is a workload that every plan has. One of the Probes then follows each step.
+	Focus  string
+	Probes []Procedure
 }
 
 // steps returns one step for each Step.Name.
@@ -70,7 +70,7 @@ func (s Search) Generate(seed uint64, covered Coverage) Plan {
 			d.addProcedure(step.Procedure)
 		}
 		if s.Focus != "" {
-			d.addProcedure(s.Probe)
+			d.addProcedure(s.Probes[d.rng.IntN(len(s.Probes))])
 		}
 	}
 	return d.plan
