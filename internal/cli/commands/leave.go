@@ -36,6 +36,7 @@ func (a *app) leaveCommand() *cobra.Command {
 				"or pass its API address as --addr; if it has failed, run 'meshkv force-leave %[1]s'", display.Printable(args[0]))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			a.addr, _, _ = strings.Cut(a.addr, ",") // a failover would remove another node
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error { return a.leave(ctx, c, force) })
 		},
 	}

@@ -174,3 +174,13 @@ func TestServerRejoinsAsOrdinaryNode(t *testing.T) {
 		}
 	})
 }
+
+func TestLeaveDoesNotFailOver(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		one := bed.newAgent("host-1").start()
+		if r := bed.meshkv("leave", "--addr", bed.deadAddr()+","+one.http); r.code != codeUnavailable {
+			t.Errorf("got %+v, want exit code %d", r, codeUnavailable)
+		}
+		bed.must("put", "app/k", "v", "--addr", one.http)
+	})
+}
