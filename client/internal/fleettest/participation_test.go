@@ -250,3 +250,34 @@ func TestMapIsStaleWhileItLacksKeysOfLiveMembers(t *testing.T) {
 		nodetest.Await(t, "the route of the crashed node is deleted", func() bool { return deleted.Load() == 1 })
 	})
 }
+
+func TestSurvivorOfPairKeepsItsWork(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		machines := c.Form(nodetest.Shape{Agents: 2})
+		survivor, peer := machines[0], machines[1]
+		group := client.NewMembership(open(survivor), workers)
+		defer group.Close()
+		nodetest.Await(t, "the member owns the key", func() bool { return group.Owns("job") })
+		peer.Stop()
+		for range 12 {
+			nodetest.Settle(10 * time.Second)
+			if !group.Owns("job") {
+				t.Fatal("the survivor has stopped working")
+			}
+		}
+
+		c.Net.Isolate(peer.Name())
+		peer.Start()
+		other := client.NewMembership(open(peer), workers)
+		defer other.Close()
+		nodetest.Settle(time.Minute)
+		if other.Owns("job") {
+			t.Error("behind a partition, both nodes own the key")
+		}
+		c.Net.Heal()
+		nodetest.Settle(time.Minute)
+		if group.Owns("job") == other.Owns("job") {
+			t.Errorf("after the partition: got %t at both nodes, want one owner", group.Owns("job"))
+		}
+	})
+}

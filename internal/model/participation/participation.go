@@ -88,6 +88,7 @@ type Observation struct {
 	HasSeeds      bool
 	Sole          bool // the node is its cluster's only member
 	OthersStopped bool // every other member has announced a clean stop
+	Pair          bool // the cluster has exactly one other member
 	// OnlySeedAt is when the node last looked up seeds that must list every replica, if they
 	// listed only the node itself. Otherwise it is zero.
 	OnlySeedAt time.Time
@@ -155,7 +156,9 @@ func (m *Machine) Step(now time.Time, o Observation) Status {
 	}
 	lostContact := m.silent && now.Sub(m.contact) >= m.cfg.Silence
 	wasStale := !m.staleSince.IsZero()
-	cutOff := lostContact || o.Data == knowledge.CutOff
+	// Stopped members may restart behind a partition, and take part with each other. A single one cannot.
+	survivor := m.joined && !o.Linked && o.OthersStopped && o.Pair
+	cutOff := lostContact || o.Data == knowledge.CutOff && !survivor
 	m.wasCutOff = m.wasCutOff || cutOff
 	m.disrupted = m.wasCutOff && (m.disrupted || o.Failure || !o.Linked)
 	switch {

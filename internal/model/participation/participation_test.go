@@ -154,18 +154,20 @@ func TestSteps(t *testing.T) {
 		obstacle Obstacle
 		stale    bool
 	}{
-		"no seed reached":     {Config{}, Observation{Data: cut, Members: cut, HasSeeds: true}, CutOff, NoSeed, true},
-		"ready alone":         {Config{ReadyAlone: true}, Observation{Data: cut, Members: cut, HasSeeds: true}, CutOff, None, true},
-		"never joined":        {Config{}, Observation{Data: cut, Members: cut, EverLinked: true, OnlySeedAt: start.Add(time.Minute)}, CutOff, Isolated, true},
-		"catching up":         {Config{}, Observation{Linked: true, EverLinked: true}, Joining, Syncing, true},
-		"peers silent":        {Config{}, joined, CutOff, None, true},
-		"old list of seeds":   {Config{}, with(func(o *Observation) { o.OnlySeedAt = start }), CutOff, None, true},
-		"new list of seeds":   {Config{}, with(func(o *Observation) { o.OnlySeedAt = start.Add(time.Minute) }), TakingPart, None, false},
-		"patient":             {Config{Silence: SilenceFor(2 * time.Minute)}, joined, TakingPart, None, false},
-		"peers stopped":       {Config{}, with(func(o *Observation) { o.OthersStopped = true }), TakingPart, None, false},
-		"application stops":   {Config{}, with(func(o *Observation) { o.Sole, o.Finishing = true, true }), Draining, None, false},
-		"node stops":          {Config{}, with(func(o *Observation) { o.Sole, o.Stopping = true, true }), Draining, Stopping, false},
-		"stops while cut off": {Config{}, with(func(o *Observation) { o.Finishing = true }), Draining, None, true},
+		"no seed reached":        {Config{}, Observation{Data: cut, Members: cut, HasSeeds: true}, CutOff, NoSeed, true},
+		"ready alone":            {Config{ReadyAlone: true}, Observation{Data: cut, Members: cut, HasSeeds: true}, CutOff, None, true},
+		"never joined":           {Config{}, Observation{Data: cut, Members: cut, EverLinked: true, OnlySeedAt: start.Add(time.Minute)}, CutOff, Isolated, true},
+		"catching up":            {Config{}, Observation{Linked: true, EverLinked: true}, Joining, Syncing, true},
+		"peers silent":           {Config{}, joined, CutOff, None, true},
+		"old list of seeds":      {Config{}, with(func(o *Observation) { o.OnlySeedAt = start }), CutOff, None, true},
+		"new list of seeds":      {Config{}, with(func(o *Observation) { o.OnlySeedAt = start.Add(time.Minute) }), TakingPart, None, false},
+		"patient":                {Config{Silence: SilenceFor(2 * time.Minute)}, joined, TakingPart, None, false},
+		"peers stopped":          {Config{}, with(func(o *Observation) { o.OthersStopped = true }), TakingPart, None, false},
+		"peers stopped long ago": {Config{}, with(func(o *Observation) { o.OthersStopped, o.Data = true, cut }), CutOff, Isolated, true},
+		"only peer stopped":      {Config{}, with(func(o *Observation) { o.OthersStopped, o.Pair, o.Data = true, true, cut }), TakingPart, Isolated, false},
+		"application stops":      {Config{}, with(func(o *Observation) { o.Sole, o.Finishing = true, true }), Draining, None, false},
+		"node stops":             {Config{}, with(func(o *Observation) { o.Sole, o.Stopping = true, true }), Draining, Stopping, false},
+		"stops while cut off":    {Config{}, with(func(o *Observation) { o.Finishing = true }), Draining, None, true},
 	} {
 		c.cfg.Started, c.cfg.Silence = start, max(c.cfg.Silence, MinSilence)
 		s := New(c.cfg).Step(start.Add(time.Minute), c.o)

@@ -79,7 +79,7 @@ func (p *Participant) observe() participation.Observation {
 	view := p.cfg.Directory.View()
 	mayRun := func(name string) bool { return name != p.cfg.Name && !view.Member(name).Stopped }
 	o.HasSeeds = !p.cfg.Seeds.None()
-	o.Sole = complete && len(names) == 1
+	o.Sole, o.Pair = complete && len(names) == 1, complete && len(names) == 2
 	o.OthersStopped = complete && !slices.ContainsFunc(names, mayRun)
 	if p.cfg.SeedsListAll && o.EverLinked && !o.Sole {
 		o.OnlySeedAt = p.cfg.Seeds.PollOnlySelf()
