@@ -1,12 +1,12 @@
 package node
 
 import (
-	"fmt"
 	"net"
 	"path/filepath"
 	"slices"
 
 	"github.com/meshkv/meshkv/internal/base/adminsocket"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/socketfile"
 )
 
@@ -48,9 +48,9 @@ func (n *Node) listenAdminSocket() (l net.Listener, err error) {
 		return l, nil
 	}
 	if n.cfg.namesAdminSocket() {
-		return nil, fmt.Errorf("%w: --admin-socket: %w", ErrConfig, err)
+		return nil, setting.Errorf("%w: %s: %w", ErrConfig, setting.AdminSocket, err)
 	}
-	n.log.Warn("cannot create the Unix socket; commands on this machine need an access token", "err", fieldNames.Error(err))
+	n.log.Warn("cannot create the Unix socket; commands on this machine need an access token", "err", setting.ForGo(err))
 	return nil, nil
 }
 

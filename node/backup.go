@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
@@ -200,7 +201,7 @@ func (n *Node) runBulk(timeout time.Duration, op func(*bulk.Conn) (*backup.Repor
 		err = fmt.Errorf("%w: %w", client.ErrBadRequest, err)
 	}
 	if result == nil {
-		return nil, fieldNames.Error(err)
+		return nil, setting.RemoteForGo(err)
 	}
 	report := &BackupReport{Keys: result.Keys, SecurityRecords: result.SecurityRecords, Security: result.Security}
 	for _, k := range result.Keyspaces {
@@ -214,10 +215,10 @@ func (n *Node) runBulk(timeout time.Duration, op func(*bulk.Conn) (*backup.Repor
 		if report.Missing == nil {
 			report.Missing = make(map[string]string)
 		}
-		report.Missing[m.Name] = fieldNames.Text(m.Reason)
+		report.Missing[m.Name] = setting.TextForGo(m.Reason)
 	}
 	for line := range strings.Lines(messages.String()) {
-		report.Warnings = append(report.Warnings, fieldNames.Text(strings.TrimPrefix(strings.TrimSpace(line), "warning: ")))
+		report.Warnings = append(report.Warnings, setting.TextForGo(strings.TrimPrefix(strings.TrimSpace(line), "warning: ")))
 	}
-	return report, fieldNames.Error(err)
+	return report, setting.RemoteForGo(err)
 }

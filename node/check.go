@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -13,6 +12,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -25,7 +26,8 @@ const resolveTimeout = 2 * time.Second
 // data directory, because that node holds the addresses.
 func Check(ctx context.Context, cfg Config) (errs []error) {
 	add := func(err error) {
-		if err = fieldNames.Error(err); err != nil && !slices.ContainsFunc(errs, func(had error) bool { return had.Error() == err.Error() }) {
+		err = setting.ForGo(err)
+		if err != nil && !slices.ContainsFunc(errs, func(had error) bool { return oldmessage.SameText(had, err) }) {
 			errs = append(errs, err)
 		}
 	}
@@ -57,14 +59,14 @@ func Check(ctx context.Context, cfg Config) (errs []error) {
 	}
 	m, err := mesh.New(mesh.Config{Name: c.Name, Cluster: c.Cluster, Bind: c.Bind, Advertise: c.Advertise, Join: c.Join, Inc: 1, Network: c.Network, Logger: c.Logger})
 	if err != nil {
-		add(bindError("mesh", "--bind", c.Bind, err))
+		add(bindError("mesh", setting.Bind, c.Bind, err))
 	} else {
 		add(m.Close())
 	}
 	if c.HTTP != "off" {
 		l, err := c.listenAPI(ctx)
 		if err != nil {
-			add(bindError("API", "--http", c.HTTP, err))
+			add(bindError("API", setting.HTTP, c.HTTP, err))
 		} else {
 			add(l.Close())
 		}
@@ -82,7 +84,7 @@ func checkDir(c Config) (running bool, err error) {
 	for {
 		info, err := os.Stat(dir)
 		if err == nil && !info.IsDir() {
-			return false, fmt.Errorf("%w: %s is a file: choose a directory (--data-dir)", ErrDataDir, dir)
+			return false, setting.Errorf("%w: %s is a file: choose a directory (%s)", ErrDataDir, dir, setting.DataDir)
 		}
 		if err == nil || !errors.Is(err, os.ErrNotExist) || filepath.Dir(dir) == dir {
 			break
@@ -91,7 +93,7 @@ func checkDir(c Config) (running bool, err error) {
 	}
 	f, err := os.CreateTemp(dir, ".meshkv-check-")
 	if err != nil {
-		return false, fmt.Errorf("%w: %w: choose a directory that this user can write to (--data-dir)", ErrDataDir, err)
+		return false, setting.Errorf("%w: %w: choose a directory that this user can write to (%s)", ErrDataDir, err, setting.DataDir)
 	}
 	err = errors.Join(f.Close(), os.Remove(f.Name()))
 	return InUse(c.DataDir), err
@@ -121,7 +123,7 @@ func checkHost(ctx context.Context, seed string) error {
 	defer cancel()
 	_, err = net.DefaultResolver.LookupHost(ctx, host)
 	if missing := new(net.DNSError); errors.As(err, &missing) && missing.IsNotFound {
-		return fmt.Errorf("%w: join address %q: no such host; correct --join or the DNS record", ErrConfig, seed)
+		return setting.Errorf("%w: join address %q: no such host; correct %s or the DNS record", ErrConfig, seed, setting.Join)
 	}
 	return nil
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/adminsocket"
 	"github.com/meshkv/meshkv/internal/base/features"
 	"github.com/meshkv/meshkv/internal/base/pulse"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/model/role"
 	"github.com/meshkv/meshkv/internal/services"
@@ -365,7 +366,7 @@ func (c Config) withDefaults() (Config, error) {
 // complete is like withDefaults, but returns all validation errors.
 func (c Config) complete() (_ Config, errs []error) {
 	invalid := func(format string, args ...any) {
-		errs = append(errs, fmt.Errorf("%w: %w", ErrConfig, fmt.Errorf(format, args...)))
+		errs = append(errs, fmt.Errorf("%w: %w", ErrConfig, setting.Errorf(format, args...)))
 	}
 	stored := false
 	if c.Name == "" {
@@ -397,30 +398,30 @@ func (c Config) complete() (_ Config, errs []error) {
 	}
 	for _, name := range c.Keyspaces {
 		if name != holdings.Every && (holdings.IsSystem(name) || client.CheckKeyspaceName(name) != nil) {
-			invalid("--keyspaces: invalid name %q: use 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit, or * for all", name)
+			invalid("%s: invalid name %q: use 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit, or * for all", setting.Keyspaces, name)
 		}
 	}
 	if len(c.Keyspaces) > replicas.MaxSelected {
-		invalid("--keyspaces has %d names, but the limit is %d; use * to select all keyspaces", len(c.Keyspaces), replicas.MaxSelected)
+		invalid("%s has %d names, but the limit is %d; use * to select all keyspaces", setting.Keyspaces, len(c.Keyspaces), replicas.MaxSelected)
 	}
 	switch expect := c.BootstrapExpect; {
 	case expect == 0:
 	case !slices.Contains([]int{1, 3, 5}, expect):
-		invalid("--bootstrap-expect must be 1, 3 or 5, not %d", expect)
+		invalid("%s must be 1, 3 or 5, not %d", setting.BootstrapExpect, expect)
 	case len(c.BootstrapServers) > 0:
-		invalid("--bootstrap-expect and --bootstrap-servers both choose the first servers; use only one of them")
+		invalid("%s and %s both choose the first servers; use only one of them", setting.BootstrapExpect, setting.BootstrapServers)
 	case c.Init:
-		invalid("with --init, each replica would create its own CA; give --bootstrap-expect the CA file from 'meshkv ca init' in --authority")
+		invalid("with %s, each replica would create its own CA; give %s the CA file from 'meshkv ca init' in %s", setting.Init, setting.BootstrapExpect, setting.Authority)
 	case expect > 1 && len(c.Join) == 0 && c.Seeds == nil:
-		invalid("--bootstrap-expect requires --join with the addresses of all servers, or a name that resolves to them")
+		invalid("%s requires %s with the addresses of all servers, or a name that resolves to them", setting.BootstrapExpect, setting.Join)
 	case expect > 1 && onlyLoopback:
-		invalid("--bootstrap-expect needs a CA, without which the node listens only on loopback; set --authority to the file from 'meshkv ca init', or set --insecure and --bind on a trusted network")
+		invalid("%s needs a CA, without which the node listens only on loopback; set %s to the file from 'meshkv ca init', or set %s and %s on a trusted network", setting.BootstrapExpect, setting.Authority, setting.Insecure, setting.Bind)
 	}
 	if c.SelfHeal && (c.BootstrapExpect == 0 || !c.inMemory()) {
-		invalid("--self-heal is for identical replicas without disks, so it requires --bootstrap-expect and --durability memory")
+		invalid("%s is for identical replicas without disks, so it requires %s and --durability memory", setting.SelfHeal, setting.BootstrapExpect)
 	}
 	if d := c.FailureTimeout; d != 0 && (d < minFailureTimeout || d > maxFailureTimeout) {
-		invalid("--failure-timeout must be between %s and %s, not %s", minFailureTimeout, maxFailureTimeout, d)
+		invalid("%s must be between %s and %s, not %s", setting.FailureTimeout, minFailureTimeout, maxFailureTimeout, d)
 	}
 	if c.SocketGroup != "" {
 		if _, err := adminsocket.GroupID(c.SocketGroup); err != nil {
@@ -430,28 +431,28 @@ func (c Config) complete() (_ Config, errs []error) {
 	switch {
 	case len(c.BootstrapServers) == 0:
 	case !c.Server:
-		invalid("--bootstrap-servers requires --server")
+		invalid("%s requires %s", setting.BootstrapServers, setting.Server)
 	case !slices.Contains(c.BootstrapServers, c.Name) && !stored: // a renamed host keeps its old node name, so the list may not have that name
-		invalid("--bootstrap-servers lists %s, but this node, %s, is not among them; add this node's name to the list", strings.Join(c.BootstrapServers, ","), c.Name)
+		invalid("%s lists %s, but this node, %s, is not among them; add this node's name to the list", setting.BootstrapServers, strings.Join(c.BootstrapServers, ","), c.Name)
 	}
 	if c.Server && !slices.Contains(c.Roles, peers.ServerRole) {
 		c.Roles = append(slices.Clone(c.Roles), peers.ServerRole)
 	}
 	if c.Disposable && c.Server {
-		invalid("--disposable is not for servers, whose loss must raise an alarm; remove it, or use a join token that is not for servers")
+		invalid("%s is not for servers, whose loss must raise an alarm; remove it, or use a join token that is not for servers", setting.Disposable)
 	}
 	if c.Disposable && !role.IsDisposable(c.Roles) {
 		c.Roles = append(slices.Clone(c.Roles), role.Disposable)
 	}
 	c.LeaveOnStop = c.LeaveOnStop || c.Disposable
 	if c.ReapAfter < 0 {
-		invalid("--reap-after must be positive, not %s", c.ReapAfter)
+		invalid("%s must be positive, not %s", setting.ReapAfter, c.ReapAfter)
 	}
 	if least := min(c.RenewAfter, c.SealAfter, c.RetireAfter); least < 0 {
 		invalid("Config.RenewAfter, Config.SealAfter and Config.RetireAfter must be positive, not %s", least)
 	}
 	if c.ShutdownTimeout < 0 {
-		invalid("--shutdown-timeout must be positive, not %s", c.ShutdownTimeout)
+		invalid("%s must be positive, not %s", setting.ShutdownTimeout, c.ShutdownTimeout)
 	}
 	c.LeaveOnStop = c.LeaveOnStop || c.HandOver
 	if c.underRun && (c.inMemory() || c.HandOver) {
@@ -473,7 +474,7 @@ func (c Config) complete() (_ Config, errs []error) {
 	case DurabilityMemory:
 	case DurabilityAsync, DurabilityFsync:
 		if c.DataDir == "" {
-			invalid("durability %s requires a data directory (--data-dir)", c.Durability)
+			invalid("durability %s requires a data directory (%s)", c.Durability, setting.DataDir)
 		}
 	default:
 		invalid("invalid durability %q: use memory, async or fsync", c.Durability)
@@ -507,7 +508,7 @@ func (c Config) checkAddr(what, addr string) error {
 	if c.Insecure || c.secured || isLoopback(addr) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s address %q is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or set --insecure if the network is trusted", ErrConfig, what, addr)
+	return setting.Errorf("%w: %s address %q is not loopback, and this node is not secured: create a secured cluster with %s, join one with %s, or set %s if the network is trusted", ErrConfig, what, addr, setting.Init, setting.JoinToken, setting.Insecure)
 }
 
 // isLoopback reports whether only this machine can reach the address HOST:PORT.
@@ -530,7 +531,7 @@ func (c Config) defaultName() (name string, stored bool, err error) {
 		}
 	}
 	if err != nil {
-		return "", false, fmt.Errorf("%w: cannot use the host name as the node name: %w; set --name", ErrConfig, err)
+		return "", false, setting.Errorf("%w: cannot use the host name as the node name: %w; set %s", ErrConfig, err, setting.NodeName)
 	}
 	return host, false, nil
 }

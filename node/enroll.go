@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/node/internal/security"
 	"github.com/meshkv/meshkv/storage"
 	"github.com/meshkv/meshkv/trust"
@@ -41,12 +42,12 @@ type Enrollment struct {
 // [client.ErrConflict] if the running node would need another certificate.
 func Enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 	e, err := enroll(ctx, cfg)
-	return e, fieldNames.Error(err)
+	return e, setting.ForGo(err)
 }
 
 func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 	if cfg.inMemory() {
-		return Enrollment{}, fmt.Errorf("%w: a node that keeps its data in memory cannot store a certificate; set --data-dir, and the durability async or fsync", ErrConfig)
+		return Enrollment{}, setting.Errorf("%w: a node that keeps its data in memory cannot store a certificate; set %s, and the durability async or fsync", ErrConfig, setting.DataDir)
 	}
 	first := cfg.Init && cfg.Authority != ""
 	cfg.Init = cfg.Init && !first
@@ -69,7 +70,7 @@ func enroll(ctx context.Context, cfg Config) (Enrollment, error) {
 		return Enrollment{}, err
 	}
 	if plan.Method == security.MethodNone {
-		return Enrollment{}, fmt.Errorf("%w: create a cluster with --init, or join one with --join TOKEN@HOST", ErrConfig)
+		return Enrollment{}, setting.Errorf("%w: create a cluster with %s, or join one with %s", ErrConfig, setting.Init, setting.JoinToken)
 	}
 	if cfg, err = cfg.withDefaults(); err != nil {
 		return Enrollment{}, err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
 )
@@ -121,7 +122,7 @@ func (n *Node) moveReplicas(ctx context.Context) error {
 		} else if refusal != nil {
 			return refusal
 		}
-		return errors.New("the time ran out; raise --shutdown-timeout and the supervisor's grace period")
+		return setting.Errorf("the time ran out; raise %s and the supervisor's grace period", setting.ShutdownTimeout)
 	}
 }
 

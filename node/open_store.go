@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -25,7 +26,7 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 		return n.store.Load(ctx)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return storage.State{}, fmt.Errorf("%w: %w: choose a directory that this user can write to (--data-dir)", ErrDataDir, err)
+		return storage.State{}, setting.Errorf("%w: %w: choose a directory that this user can write to (%s)", ErrDataDir, err, setting.DataDir)
 	}
 	for attempt := 0; ; attempt++ {
 		store, err := storage.Open(dir, &storage.Options{Blocks: true, Files: storage.FilesWithSync(n.cfg.Fsync), Logger: n.log})
@@ -39,9 +40,9 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 		}
 		switch {
 		case errors.Is(err, storage.ErrLocked):
-			return storage.State{}, fmt.Errorf("%w: %w: stop the other process or choose another --data-dir", ErrDataDir, err)
+			return storage.State{}, setting.Errorf("%w: %w: stop the other process or choose another %s", ErrDataDir, err, setting.DataDir)
 		case errors.Is(err, storage.ErrFormat):
-			return storage.State{}, fmt.Errorf("%w: %w: run the version of meshkv that wrote it, or choose another --data-dir", ErrDataDir, err)
+			return storage.State{}, setting.Errorf("%w: %w: run the version of meshkv that wrote it, or choose another %s", ErrDataDir, err, setting.DataDir)
 		case errors.Is(err, storage.ErrDamaged) && attempt == 0:
 			if err := n.salvageStore(ctx, err); err != nil {
 				return storage.State{}, fmt.Errorf("%w: %w", ErrDataDir, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/setting"
 )
 
 // WaitReady polls with exponential backoff between these delays.
@@ -38,11 +39,11 @@ func (n *Node) WaitReady(ctx context.Context) error {
 		case <-time.After(delay):
 		case <-n.Done():
 			if err := n.Err(); err != nil {
-				return fmt.Errorf("%w: the node has stopped: %w", client.ErrClosed, fieldNames.Error(err))
+				return fmt.Errorf("%w: the node has stopped: %w", client.ErrClosed, setting.ForGo(err))
 			}
 			return fmt.Errorf("%w: the node has stopped", client.ErrClosed)
 		case <-ctx.Done():
-			return fmt.Errorf("%w: the node is not ready: %s (%w)", client.ErrUnavailable, fieldNames.Text(strings.Join(reasons, "; ")), ctx.Err())
+			return fmt.Errorf("%w: the node is not ready: %s (%w)", client.ErrUnavailable, setting.TextForGo(strings.Join(reasons, "; ")), ctx.Err())
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/node/api"
 	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/route"
@@ -28,7 +29,7 @@ func (n *Node) newRouter() *route.Router {
 		CreateStrong: func(ctx context.Context, name string) error {
 			return n.createKeyspace(ctx, client.KeyspaceSpec{Name: name, Mode: string(client.ModeStrong)})
 		},
-		Reword:   fieldNames.Error,
+		Reword:   setting.RemoteForGo,
 		Draining: &n.end.draining,
 		Stopping: n.end.stopC,
 		Logger:   n.log,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/setting"
 )
 
 // Run starts a node, calls f with it, and stops the node when f has returned. The context of
@@ -37,9 +38,9 @@ func Run(ctx context.Context, cfg Config, f func(ctx context.Context, n *Node) e
 		cancel(nil)
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.ShutdownTimeout)
 		defer cancel()
-		err = errors.Join(err, fieldNames.Error(n.Stop(stopping)))
+		err = errors.Join(err, setting.RemoteForGo(n.Stop(stopping)))
 		if failed := n.end.handoverErr.Load(); failed != nil {
-			err = errors.Join(err, fieldNames.Error(*failed))
+			err = errors.Join(err, setting.RemoteForGo(*failed))
 		}
 	}()
 	go func() {

@@ -3,13 +3,13 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/api"
@@ -92,7 +92,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	case <-n.end.done:
 		return n.end.err
 	case <-time.After(time.Until(deadline)):
-		return fieldNames.Error(fmt.Errorf("the node did not stop in time, so its latest writes may not be on disk; check the disk, or raise --shutdown-timeout: %w", ctx.Err()))
+		return setting.ForGo(setting.Errorf("the node did not stop in time, so its latest writes may not be on disk; check the disk, or raise %s: %w", setting.ShutdownTimeout, ctx.Err()))
 	}
 }
 

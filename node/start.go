@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/logqueue"
 	"github.com/meshkv/meshkv/internal/base/oserr"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/startup"
 	"github.com/meshkv/meshkv/keyspace"
@@ -44,7 +45,7 @@ var (
 // Call [Node.WaitReady] before you rely on the node having the cluster's data.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
 	n, err := start(ctx, cfg)
-	return n, fieldNames.Error(err)
+	return n, setting.ForGo(err)
 }
 
 // start implements Start. Its errors name CLI flags, which Start then replaces with
@@ -192,7 +193,7 @@ func (n *Node) open(ctx context.Context, plan *security.Plan, named bool) (await
 
 	inc := n.startIncarnation(&state)
 	if n.mesh, err = mesh.New(n.meshConfig(inc)); err != nil {
-		return nil, bindError("mesh", "--bind", cfg.Bind, err)
+		return nil, bindError("mesh", setting.Bind, cfg.Bind, err)
 	}
 	opened = append(opened, n.mesh)
 
@@ -242,7 +243,7 @@ func (n *Node) listenEarly(ctx context.Context, plan *security.Plan) error {
 	}
 	ln, err := n.cfg.listenAPI(ctx)
 	if err != nil {
-		return bindError("API", "--http", n.cfg.HTTP, err)
+		return bindError("API", setting.HTTP, n.cfg.HTTP, err)
 	}
 	n.serve.listener = startup.Listen(ln, startup.WaitLimit(n.cfg.StartupWait), plan.Method != security.MethodNone, loadingData)
 	if plan.Method == security.MethodStored {
@@ -353,9 +354,9 @@ func (n *Node) register(ctx context.Context) error {
 
 // bindError explains why the node cannot listen on addr. what names the listener, such
 // as "API", and flag is the CLI flag that sets its address.
-func bindError(what, flag, addr string, err error) error {
+func bindError(what string, name setting.Name, addr string, err error) error {
 	if oserr.Is(err, syscall.EADDRINUSE) || errors.Is(err, mesh.ErrAddrInUse) {
-		return fmt.Errorf("%w: %s address %s is taken: stop the other process or choose another with %s", ErrAddrInUse, what, addr, flag)
+		return setting.Errorf("%w: %s address %s is taken: stop the other process or choose another with %s", ErrAddrInUse, what, addr, name)
 	}
 	if errors.Is(err, mesh.ErrConfig) {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
@@ -363,5 +364,5 @@ func bindError(what, flag, addr string, err error) error {
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
 		err = op // the mesh's wrapping repeats the address
 	}
-	return fmt.Errorf("%w: listen on %s address %s (%s): %w", ErrConfig, what, addr, flag, err)
+	return setting.Errorf("%w: listen on %s address %s (%s): %w", ErrConfig, what, addr, name, err)
 }

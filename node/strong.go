@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/logstore"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/placements"
@@ -143,8 +144,8 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 		return nil
 	case "strong":
 		if n.lacksBootstrap() {
-			return fmt.Errorf("%w: this server has no cluster to join and was not configured to bootstrap one: "+
-				"set --bootstrap-servers to %s for a single server, or set --join to an existing cluster", client.ErrNoQuorum, n.cfg.Name)
+			return setting.Errorf("%w: this server has no cluster to join and was not configured to bootstrap one: "+
+				"set %s to %s for a single server, or set %s to an existing cluster", client.ErrNoQuorum, setting.BootstrapServers, n.cfg.Name, setting.Join)
 		}
 		return n.admin.Create(ctx, spec)
 	}

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/setting"
 )
 
 // advertiseTimeout limits how long DNS lookups for the advertised address may delay
@@ -83,7 +85,7 @@ func advertiseAddrContext(ctx context.Context, cfg Config, known []formerMember,
 		}
 	}
 	if ip.Is6() && ip.IsLinkLocalUnicast() && at.Addr().Zone() == "" {
-		return nil, 0, fmt.Errorf("%w: the advertised address %v is link-local, so it works only together with a network interface; also bind the mesh to it, including its interface (--bind '[%v]:%d')", ErrConfig, ip, ip.WithZone(cmp.Or(ip.Zone(), "eth0")), port)
+		return nil, 0, setting.Errorf("%w: the advertised address %v is link-local, so it works only together with a network interface; also bind the mesh to it, including its interface (%s '[%v]:%d')", ErrConfig, ip, setting.Bind, ip.WithZone(cmp.Or(ip.Zone(), "eth0")), port)
 	}
 	if ip.IsLoopback() {
 		if err := checkLoopback(h, netip.AddrPortFrom(ip, port), cfg.Join); err != nil {
@@ -198,11 +200,11 @@ func onlyAddr(h host) (netip.Addr, error) {
 		case len(found) == 1:
 			return found[0], nil
 		case len(found) > 1:
-			return netip.Addr{}, fmt.Errorf("%w: cannot choose the address that other nodes should use: this node is bound to all interfaces, and no route decides between them; set the advertised address (--advertise) to one of %s",
-				ErrConfig, strings.Join(names, ", "))
+			return netip.Addr{}, setting.Errorf("%w: cannot choose the address that other nodes should use: this node is bound to all interfaces, and no route decides between them; set the advertised address (%s) to one of %s",
+				ErrConfig, setting.Advertise, strings.Join(names, ", "))
 		}
 	}
-	return netip.Addr{}, fmt.Errorf("%w: %w; set the advertised address (--advertise)", ErrConfig, ErrNoAddress)
+	return netip.Addr{}, setting.Errorf("%w: %w; set the advertised address (%s)", ErrConfig, ErrNoAddress, setting.Advertise)
 }
 
 // checkLoopback returns an error if this node advertises a loopback address and has a
@@ -215,8 +217,8 @@ func checkLoopback(h host, advertised netip.AddrPort, seeds []string) error {
 			continue
 		}
 		if from, err := h.source(to.Addr().Unmap()); err == nil && from != to.Addr().Unmap() && !from.IsLoopback() {
-			return fmt.Errorf("%w: the seed %s is another machine, which cannot reach this node at %v, a loopback address: bind the mesh to an address of this machine, such as %v (--bind)",
-				ErrConfig, seed, advertised, netip.AddrPortFrom(from, advertised.Port()))
+			return setting.Errorf("%w: the seed %s is another machine, which cannot reach this node at %v, a loopback address: bind the mesh to an address of this machine, such as %v (%s)",
+				ErrConfig, seed, advertised, netip.AddrPortFrom(from, advertised.Port()), setting.Bind)
 		}
 	}
 	return nil

@@ -15,6 +15,7 @@ import (
 	"syscall"
 
 	"github.com/meshkv/meshkv/internal/base/posixacl"
+	"github.com/meshkv/meshkv/internal/base/setting"
 )
 
 // securityDir is the subdirectory of a secured node's data directory that only its owner can access.
@@ -27,7 +28,7 @@ func GroupID(name string) (int, error) {
 		g, err = user.LookupGroupId(name)
 	}
 	if err != nil {
-		return 0, fmt.Errorf("--socket-group %q: there is no such group", name)
+		return 0, setting.Errorf("%s %q: there is no such group", setting.SocketGroup, name)
 	}
 	return strconv.Atoi(g.Gid)
 }
@@ -77,7 +78,7 @@ func Listen(path, group, dataDir string) (net.Listener, error) {
 	defer os.Remove(temp)
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: temp})
 	if errors.Is(err, syscall.EINVAL) {
-		return nil, fmt.Errorf("%s is too long for a Unix socket, whose path is limited to about 100 bytes; use a shorter --data-dir or --admin-socket", path)
+		return nil, setting.Errorf("%s is too long for a Unix socket, whose path is limited to about 100 bytes; use a shorter %s or %s", path, setting.DataDir, setting.AdminSocket)
 	}
 	if err != nil {
 		return nil, err
@@ -138,7 +139,7 @@ func grantGroup(path, name string, perm os.FileMode) error {
 		return err
 	}
 	if err := os.Chown(path, -1, group); err != nil {
-		return fmt.Errorf("cannot apply --socket-group: the file system has no ACLs, and changing the file's group failed: %w; add the node's user to group %d (SupplementaryGroups= in systemd)", err, group)
+		return setting.Errorf("cannot apply %s: the file system has no ACLs, and changing the file's group failed: %w; add the node's user to group %d (SupplementaryGroups= in systemd)", setting.SocketGroup, err, group)
 	}
 	return os.Chmod(path, info.Mode().Perm()|perm<<3)
 }

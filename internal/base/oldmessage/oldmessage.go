@@ -1,5 +1,8 @@
-// Package oldmessage recognizes the errors that released versions of meshkv, and of the programs and libraries
-// that it uses, report only as text. Those sentences cannot change anymore. Errors of this version must be matched with errors.Is or errors.AsType.
+// Package oldmessage is the only code that may search or edit the text of an error.
+//
+// It recognizes the errors that released versions of meshkv, and of the programs and libraries that it uses, report
+// only as text. Those sentences cannot change anymore. Errors that this process makes must be matched with errors.Is
+// or errors.AsType. [Render], [SameText] and [Redact] accept any error, because they do not depend on its wording.
 package oldmessage
 
 import (
@@ -61,3 +64,53 @@ func Detail(err error, class string) string { return strings.TrimPrefix(err.Erro
 
 // Without is like Detail, for an error that several layers may have wrapped in the same class.
 func Without(err error, class string) string { return strings.ReplaceAll(err.Error(), class+": ", "") }
+
+// flagOrQuote matches a flag with the character before it, user input in double quotes, or a command in single quotes.
+var flagOrQuote = regexp.MustCompile(`(?:^|[ (])--(?:join TOKEN@HOST|[\w-]+)|"(?:[^"\\]|\\.)*"|'meshkv [^']*'`)
+
+// ReplaceFlags replaces each flag in a node's message with the result of replace. "--join TOKEN@HOST" counts
+// as one flag. Quoted user input and quoted commands stay as they are.
+func ReplaceFlags(message string, replace func(flag string) string) string {
+	return flagOrQuote.ReplaceAllStringFunc(message, func(match string) string {
+		flag := strings.TrimLeft(match, " (")
+		if !strings.HasPrefix(flag, "--") {
+			return match
+		}
+		return strings.TrimSuffix(match, flag) + replace(flag)
+	})
+}
+
+// Render returns the text of err, with another text for some of the errors in its tree. If text returns
+// true for an error, its result stands for that error, including its causes. The errors that wrap it keep their own words.
+func Render(err error, text func(error) (string, bool)) string {
+	if s, ok := text(err); ok {
+		return s
+	}
+	var causes []error
+	switch err := err.(type) {
+	case interface{ Unwrap() error }:
+		causes = []error{err.Unwrap()}
+	case interface{ Unwrap() []error }:
+		causes = err.Unwrap()
+	}
+	s := err.Error()
+	for _, cause := range causes {
+		if cause != nil {
+			s = strings.Replace(s, cause.Error(), Render(cause, text), 1)
+		}
+	}
+	return s
+}
+
+// SameText reports whether a and b are both nil, or print the same. It serves to avoid repeating a message.
+func SameText(a, b error) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Error() == b.Error()
+}
+
+// Redact returns the text of err, with placeholder wherever it quotes secret.
+func Redact(err error, secret, placeholder string) string {
+	return strings.ReplaceAll(err.Error(), secret, placeholder)
+}

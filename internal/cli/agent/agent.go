@@ -24,7 +24,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/meshkv/meshkv/internal/base/failpoint"
-	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/traces"
@@ -343,7 +343,7 @@ func (a *Agent) stopNode(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	if err := a.node.Stop(ctx); err != nil {
-		return fmt.Errorf("stop: %w", optnames.Original(err))
+		return fmt.Errorf("stop: %w", setting.ForCLI(err))
 	}
 	a.log.Info("node has stopped", "node", a.node.Name())
 	return nil

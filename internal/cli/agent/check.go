@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/meshkv/meshkv/internal/base/optnames"
 	"github.com/meshkv/meshkv/internal/base/oserr"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -55,7 +55,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 		s.Durability = "memory"
 	}
 	for _, err := range node.Check(ctx, s.nodeConfig(o.System, slog.New(slog.DiscardHandler))) {
-		errs = append(errs, optnames.Original(err)) // recover the error text that names CLI flags instead of Go fields
+		errs = append(errs, setting.ForCLI(err)) // recover the error text that names CLI flags instead of Go fields
 	}
 
 	if len(errs) > 0 {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
-	"github.com/meshkv/meshkv/internal/base/optnames"
 	"github.com/meshkv/meshkv/internal/base/oserr"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
@@ -124,7 +124,7 @@ func usageError(cause error, format string, args ...any) error {
 // nodeError converts an error of package node. The result names CLI flags instead of Go
 // fields, and is a usage error if the configuration is invalid.
 func nodeError(err error) error {
-	err = optnames.Original(err)
+	err = setting.ForCLI(err)
 	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherCluster) {
 		return usageError(err, "%s", display.OneLine(err.Error()))
 	}

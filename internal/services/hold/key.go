@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/optnames"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -86,7 +86,7 @@ func (k *heldKey) write(ctx context.Context) (err error) {
 	if err == nil {
 		k.version = version
 	}
-	return optnames.Original(err) // the client may be the CLI
+	return setting.ForCLI(err) // the client may be the CLI
 }
 
 // maintain writes the key again whenever it is missing, until ctx is done.

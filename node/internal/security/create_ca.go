@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
@@ -88,8 +88,8 @@ func (o Options) checkNoCluster(ctx context.Context) error {
 	work.Wait()
 	select {
 	case evidence := <-found:
-		return fmt.Errorf("%w: --init would create a second CA: a secured cluster exists, and %s; replace --init with --join TOKEN@HOST ('meshkv join-token --server' prints a join token on a server), "+
-			"or, to create a separate cluster, use another --bind address and no --join", report.ErrConfig, evidence)
+		return setting.Errorf("%w: %s would create a second CA: a secured cluster exists, and %s; replace %s with %s ('meshkv join-token --server' prints a join token on a server), "+
+			"or, to create a separate cluster, use another %s address and no %s", report.ErrConfig, setting.Init, evidence, setting.Init, setting.JoinToken, setting.Bind, setting.Join)
 	default:
 		return context.Cause(ctx)
 	}

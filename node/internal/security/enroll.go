@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -145,7 +146,7 @@ func explainWrongPort(err error) error {
 }
 
 // errNoAuthority indicates that every server has lost the CA key. Retrying does not help.
-var errNoAuthority = errors.New("no server has authority.pem, the CA key that signs certificates: copy it to one of them, or start a server with --authority FILE")
+var errNoAuthority = setting.Errorf("no server has authority.pem, the CA key that signs certificates: copy it to one of them, or start a server with %s FILE", setting.Authority)
 
 // requestCertificate calls the function request for each host, until a host grants or
 // rejects the certificate. A host that cannot sign redirects to the servers it knows,
@@ -205,7 +206,7 @@ func isPermanent(err error) bool {
 // It returns other errors unchanged.
 func ExplainRevocation(err error) error {
 	if errors.Is(err, trust.ErrRevoked) {
-		return fmt.Errorf("%w: %w: join again with --join TOKEN@HOST; %s", ErrNotAdmitted, err, tokenAdvice)
+		return setting.Errorf("%w: %w: join again with %s; %s", ErrNotAdmitted, err, setting.JoinToken, tokenAdvice)
 	}
 	return err
 }

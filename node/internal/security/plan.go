@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -117,13 +118,13 @@ func NewPlan(ctx context.Context, o Options) (*Plan, error) {
 func identityError(dir string, err error) error {
 	switch info, statErr := os.Stat(dir); {
 	case statErr == nil && !info.IsDir():
-		return fmt.Errorf("%w: %s is a file: choose a directory (--data-dir)", report.ErrDataDir, dir)
+		return setting.Errorf("%w: %s is a file: choose a directory (%s)", report.ErrDataDir, dir, setting.DataDir)
 	case errors.Is(statErr, syscall.ENOTDIR):
-		return fmt.Errorf("%w: a parent of %s is a file: choose a directory (--data-dir)", report.ErrDataDir, dir)
+		return setting.Errorf("%w: a parent of %s is a file: choose a directory (%s)", report.ErrDataDir, dir, setting.DataDir)
 	case errors.Is(err, fs.ErrPermission): // the identity is probably intact, so it must stay
-		return fmt.Errorf("%w: cannot load the identity of the node: %w; give this user access, or choose another --data-dir", report.ErrDataDir, err)
+		return setting.Errorf("%w: cannot load the identity of the node: %w; give this user access, or choose another %s", report.ErrDataDir, err, setting.DataDir)
 	}
-	return fmt.Errorf("%w: cannot load the identity of the node: %w; choose another --data-dir, or move its directory 'security' aside and join again", report.ErrDataDir, err)
+	return setting.Errorf("%w: cannot load the identity of the node: %w; choose another %s, or move its directory 'security' aside and join again", report.ErrDataDir, err, setting.DataDir)
 }
 
 // tokenSupersedesStored reports whether the join token is for another cluster than the stored
@@ -220,7 +221,7 @@ func (p *Plan) parseJoin(addrs []string) error {
 func (p *Plan) decide(o Options) (Method, error) {
 	m, err := p.choose(o)
 	if m != MethodNone && o.Server && p.kind(m) != trust.Server {
-		return MethodNone, fmt.Errorf("%w: --server: this node joins or has joined as a plain member; use a join token for servers, which 'meshkv join-token --server' prints on a server", report.ErrConfig)
+		return MethodNone, setting.Errorf("%w: %s: this node joins or has joined as a plain member; use a join token for servers, which 'meshkv join-token --server' prints on a server", report.ErrConfig, setting.Server)
 	}
 	return m, err
 }
@@ -229,11 +230,11 @@ func (p *Plan) decide(o Options) (Method, error) {
 func (p *Plan) choose(o Options) (Method, error) {
 	switch {
 	case o.Init && p.hasToken():
-		return MethodNone, fmt.Errorf("%w: --init creates a cluster, and --join TOKEN@HOST joins one; use only one of them", report.ErrConfig)
+		return MethodNone, setting.Errorf("%w: %s creates a cluster, and %s joins one; use only one of them", report.ErrConfig, setting.Init, setting.JoinToken)
 	case o.Init && p.authority != nil:
-		return MethodNone, fmt.Errorf("%w: --init creates a CA, and --authority provides an existing one; use only one of them", report.ErrConfig)
+		return MethodNone, setting.Errorf("%w: %s creates a CA, and %s provides an existing one; use only one of them", report.ErrConfig, setting.Init, setting.Authority)
 	case p.hasToken() && p.authority != nil && p.token.Authority != p.authority.Hash:
-		return MethodNone, fmt.Errorf("%w: the CA file and the join token belong to different clusters: --authority is %w", report.ErrConfig, ErrWrongCluster)
+		return MethodNone, setting.Errorf("%w: the CA file and the join token belong to different clusters: %s is %w", report.ErrConfig, setting.Authority, ErrWrongCluster)
 	case p.stored != nil:
 		return p.chooseOnRestart(o)
 	case p.authority != nil:
@@ -250,7 +251,7 @@ func (p *Plan) choose(o Options) (Method, error) {
 func (p *Plan) chooseOnRestart(o Options) (Method, error) {
 	id, now := p.stored.ID(), p.stored.Now()
 	if p.hasToken() && !p.isClusterCA(p.token.Authority) || p.authority != nil && !p.isClusterCA(p.authority.Hash) {
-		return MethodNone, fmt.Errorf("%w %v, not to the cluster of the join token or CA; to join, run 'meshkv leave' and then 'meshkv join', move all of %s aside or choose another --data-dir", ErrOtherCluster, id.Cluster, p.dir)
+		return MethodNone, setting.Errorf("%w %v, not to the cluster of the join token or CA; to join, run 'meshkv leave' and then 'meshkv join', move all of %s aside or choose another %s", ErrOtherCluster, id.Cluster, p.dir, setting.DataDir)
 	}
 	name, replaced := cmp.Or(o.Name, id.Name), p.hasReplacementCA()
 	var unusable error // why the stored certificate cannot be used
@@ -272,7 +273,7 @@ func (p *Plan) chooseOnRestart(o Options) (Method, error) {
 	case p.hasToken() && (unusable != nil || replaced || member && p.token.Kind == trust.Server):
 		return MethodEnroll, nil
 	case unusable != nil:
-		return MethodNone, fmt.Errorf("%w: join again with --join TOKEN@HOST; %s", unusable, tokenAdvice)
+		return MethodNone, setting.Errorf("%w: join again with %s; %s", unusable, setting.JoinToken, tokenAdvice)
 	case p.hasToken() && p.token.Kind == id.Kind && !p.stored.Identity().Knows(p.token.Authority):
 		// A renewal cannot reach the token's newer CA if the old one is retired, or if two rotations overlap.
 		p.optional = true
@@ -324,10 +325,10 @@ func (p *Plan) validate(o Options) error {
 		return fmt.Errorf("%w: cert-names: %w", report.ErrConfig, err)
 	}
 	if len(o.CertNames) > 0 && !p.IsServer() {
-		return fmt.Errorf("%w: cert-names is for servers of a secured cluster; other nodes get their names from 'meshkv join-token --dns NAME'", report.ErrConfig)
+		return setting.Errorf("%w: %s is for servers of a secured cluster; other nodes get their names from 'meshkv join-token --dns NAME'", report.ErrConfig, setting.CertNames)
 	}
 	if o.CertAddr.IsValid() && (p.Method == MethodNone || p.IsServer()) {
-		return fmt.Errorf("%w: --cert-addr is only for nodes of a secured cluster that are not servers; remove it", report.ErrConfig)
+		return setting.Errorf("%w: %s is only for nodes of a secured cluster that are not servers; remove it", report.ErrConfig, setting.CertAddr)
 	}
 	switch p.Method {
 	case MethodInit:
@@ -354,8 +355,8 @@ func (p *Plan) prepareAuthority(now time.Time) (err error) {
 		return err
 	}
 	if expiry := p.authority.Certificate().NotAfter; !now.Before(expiry) {
-		return fmt.Errorf("%w: the CA certificate expired on %s; check the clock, or renew the certificate with 'meshkv ca extend' and pass the new file as --authority",
-			ErrNotAdmitted, expiry.UTC().Format(time.DateOnly))
+		return setting.Errorf("%w: the CA certificate expired on %s; check the clock, or renew the certificate with 'meshkv ca extend' and pass the new file as %s",
+			ErrNotAdmitted, expiry.UTC().Format(time.DateOnly), setting.Authority)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -191,7 +192,7 @@ func (m *Manager) renew(ctx context.Context, addr netip.Addr, nextCA *x509.Certi
 	return errCertAddrOmitted
 }
 
-var errCertAddrOmitted = errors.New("the server left the address of --cert-addr out of the new certificate; start all servers with --allow-cert-addr, and choose an address that no server has")
+var errCertAddrOmitted = setting.Errorf("the server left the address of %s out of the new certificate; start all servers with --allow-cert-addr, and choose an address that no server has", setting.CertAddr)
 
 // lacksCertAddr reports whether the node's certificate is not valid for Options.CertAddr.
 func (m *Manager) lacksCertAddr() bool {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/fanout"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
@@ -97,7 +98,7 @@ func (m *Manager) checkNoOtherRotation(ctx context.Context) error {
 func (m *Manager) finishRotation(ctx context.Context) error {
 	if ca := m.vault.Authority(); ca != nil && !ca.Apart() {
 		if behind := m.membersWithoutCA(ctx, ca.Hash); len(behind) > 0 {
-			return fmt.Errorf("%w: cannot finish the CA rotation because of these nodes: %s: no certificate from the new CA yet; wait a minute, or restart those nodes with --join TOKEN@HOST and a new join token from this server", client.ErrConflict, report.List(behind))
+			return setting.Errorf("%w: cannot finish the CA rotation because of these nodes: %s: no certificate from the new CA yet; wait a minute, or restart those nodes with %s and a new join token from this server", client.ErrConflict, report.List(behind), setting.JoinToken)
 		}
 	}
 	retired, err := m.vault.Finish()
