@@ -24,6 +24,7 @@ import (
 	"github.com/meshkv/meshkv/client/wire"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -474,7 +475,8 @@ func upgradeError(resp *http.Response) error {
 		return fmt.Errorf("%w: %w", ErrUnavailable, nodeErr)
 	}
 	if resp.StatusCode == http.StatusBadRequest && bytes.Contains(data, []byte("HTTPS server")) { // net/http's response to plain HTTP on a TLS port
-		return fmt.Errorf("%w: the node is secured and requires an access token at this address", ErrDenied)
+		return usererr.WithFix(fmt.Errorf("%w: the node is secured and requires an access token at this address", ErrDenied),
+			"write --addr https://HOST, and pass the token with --token-file or MESHKV_ACCESS_TOKEN; 'meshkv token NAME --read KEYSPACE' on a server creates one")
 	}
 	return fmt.Errorf("%w: the address is not a meshkv API, or the node runs a version that does not support protocol %s (HTTP status %d)", ErrUnavailable, wire.Protocol, resp.StatusCode)
 }

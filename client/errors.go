@@ -83,6 +83,9 @@ type nodeError struct {
 func (e *nodeError) Error() string { return e.message }
 func (e *nodeError) Unwrap() error { return e.err }
 
+// SentByNode implements [oldmessage.NodeError].
+func (*nodeError) SentByNode() {}
+
 // remoteError converts an error reply to an error that matches the sentinel for its
 // code.
 func remoteError(f *wire.Failure) error {

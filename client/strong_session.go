@@ -82,7 +82,7 @@ func (s *strongHandle) newSession(ctx context.Context, ttl time.Duration, idle <
 	sent := s.now()
 	reply, err := s.call(ctx, &StrongCall{Kind: CallGrant, TTL: ttl.Milliseconds(), Label: sessionlabel.Self()})
 	if err != nil {
-		return nil, fmt.Errorf("create session: %w", err)
+		return nil, err
 	}
 	lifetime, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	x := &session{s: s, id: reply.Session, ttl: time.Duration(reply.TTL) * time.Millisecond, lifetime: lifetime, cancel: cancel, idle: idle}

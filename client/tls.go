@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/nowait"
+	"github.com/meshkv/meshkv/internal/base/setting"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -33,9 +35,9 @@ func tlsConfig(text string, roots *x509.CertPool) (*tls.Config, error) {
 	t, err := trust.ParseAccessToken(text)
 	if err != nil {
 		if _, joins := trust.ParseJoinToken(text); joins == nil {
-			err = errors.New("this is a join token, which is for nodes; clients need an access token (mkvt_...)")
+			return nil, fmt.Errorf("%w: access token: this is a join token, which is for nodes; clients need an access token (mkvt_...)", ErrBadRequest)
 		}
-		return nil, fmt.Errorf("%w: access token: %w", ErrBadRequest, err)
+		return nil, usererr.WithFix(fmt.Errorf("%w: access token: %w", ErrBadRequest, err), usererr.CopyAccessToken)
 	}
 	return t.Dial(time.Now, alpn)
 }
@@ -60,8 +62,8 @@ func handshake(ctx context.Context, nc net.Conn, config *tls.Config, addr string
 		return nil, fmt.Errorf("connect to %s: %w: %w; with a supplied secret as the access token, use a name or address from the node's certificate", addr, ErrDenied, err)
 	}
 	if errors.As(err, new(*tls.CertificateVerificationError)) {
-		return nil, fmt.Errorf("connect to %s: %w: %w; the access token does not start with mkvt_, so it does not identify the cluster: "+
-			"set DialOptions.RootCAs to the certificate that 'meshkv ca show' prints on a node", addr, ErrDenied, err)
+		return nil, setting.ForGo(setting.Errorf("connect to %s: %w: %w; the access token does not start with mkvt_, so it does not identify the cluster: "+
+			"set %s that 'meshkv ca show' prints on a node", addr, ErrDenied, err, setting.RootCAsToCertificate))
 	}
 	err = trust.Refusal(err)
 	var plain tls.RecordHeaderError

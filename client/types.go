@@ -3,6 +3,8 @@ package client
 import (
 	"fmt"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // A Type is the CRDT type of a key in an eventual keyspace. A key keeps its type until
@@ -128,5 +130,5 @@ func WrongType(have, want Type) error {
 //
 // Low-level API: most applications do not need this.
 func ErrTypes(keyspace string) error {
-	return fmt.Errorf("%w: keyspace %s is strong and has plain keys only, no counters, sets or other data types: use a transaction (Strong.Txn or POST /v1/txn)", ErrNeedsEventual, keyspace)
+	return fmt.Errorf("%w: keyspace %s is strong and has plain keys only, no counters, sets or other data types: use a transaction %s", ErrNeedsEventual, keyspace, oldmessage.TxnAPIs)
 }

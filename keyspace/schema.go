@@ -14,6 +14,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // A Schema is a compiled JSON Schema. It is safe for concurrent use.
@@ -29,7 +30,7 @@ const schemaURL = "meshkv:schema"
 func ReadSchema(text string) (*Schema, error) {
 	doc, err := jsonschema.UnmarshalJSON(strings.NewReader(text))
 	if err != nil {
-		return nil, fmt.Errorf("%w: the schema is not valid JSON: %w", client.ErrBadRequest, err)
+		return nil, fmt.Errorf("%w: %s: %w", client.ErrBadRequest, oldmessage.SchemaNotJSON, err)
 	}
 	if !numbersInRange(doc) {
 		return nil, fmt.Errorf("%w: the schema has a number that is too long or too large to validate against", client.ErrBadRequest)

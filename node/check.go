@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/setting"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -93,7 +94,7 @@ func checkDir(c Config) (running bool, err error) {
 	}
 	f, err := os.CreateTemp(dir, ".meshkv-check-")
 	if err != nil {
-		return false, setting.Errorf("%w: %w: choose a directory that this user can write to (%s)", ErrDataDir, err, setting.DataDir)
+		return false, usererr.Advised(setting.Errorf("%w: %w: choose a directory that this user can write to (%s)", ErrDataDir, err, setting.DataDir))
 	}
 	err = errors.Join(f.Close(), os.Remove(f.Name()))
 	return InUse(c.DataDir), err

@@ -20,6 +20,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/shortname"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/role"
 	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node/api"
@@ -508,7 +509,7 @@ func (c Config) checkAddr(what, addr string) error {
 	if c.Insecure || c.secured || isLoopback(addr) {
 		return nil
 	}
-	return setting.Errorf("%w: %s address %q is not loopback, and this node is not secured: create a secured cluster with %s, join one with %s, or set %s if the network is trusted", ErrConfig, what, addr, setting.Init, setting.JoinToken, setting.Insecure)
+	return usererr.WithFix(setting.Errorf("%w: %s address %q is not loopback, and this node is not secured: create a secured cluster with %s, join one with %s, or set %s if the network is trusted", ErrConfig, what, addr, setting.Init, setting.JoinToken, setting.Insecure), usererr.SecurePackagedService)
 }
 
 // isLoopback reports whether only this machine can reach the address HOST:PORT.

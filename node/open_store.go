@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/setting"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/storage"
 )
 
@@ -26,7 +27,7 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 		return n.store.Load(ctx)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return storage.State{}, setting.Errorf("%w: %w: choose a directory that this user can write to (%s)", ErrDataDir, err, setting.DataDir)
+		return storage.State{}, usererr.Advised(setting.Errorf("%w: %w: choose a directory that this user can write to (%s)", ErrDataDir, err, setting.DataDir))
 	}
 	for attempt := 0; ; attempt++ {
 		store, err := storage.Open(dir, &storage.Options{Blocks: true, Files: storage.FilesWithSync(n.cfg.Fsync), Logger: n.log})
@@ -40,7 +41,7 @@ func (n *Node) openStore(ctx context.Context) (storage.State, error) {
 		}
 		switch {
 		case errors.Is(err, storage.ErrLocked):
-			return storage.State{}, setting.Errorf("%w: %w: stop the other process or choose another %s", ErrDataDir, err, setting.DataDir)
+			return storage.State{}, usererr.Advised(setting.Errorf("%w: %w: stop the other process or choose another %s", ErrDataDir, err, setting.DataDir))
 		case errors.Is(err, storage.ErrFormat):
 			return storage.State{}, setting.Errorf("%w: %w: run the version of meshkv that wrote it, or choose another %s", ErrDataDir, err, setting.DataDir)
 		case errors.Is(err, storage.ErrDamaged) && attempt == 0:

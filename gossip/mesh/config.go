@@ -39,7 +39,7 @@ var (
 	ErrRefused = errors.New("mesh: link refused")
 	// ErrUnknownMember means that no member has the given name, or that the member does
 	// not accept mesh connections.
-	ErrUnknownMember = errors.New("mesh: unknown member")
+	ErrUnknownMember = errors.New("unknown member")
 	// ErrAlive is returned by ForceLeave for a live member. Only failed members can be
 	// removed.
 	ErrAlive = errors.New("mesh: member is alive")

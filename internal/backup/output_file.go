@@ -38,7 +38,7 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	info, err := os.Stat(name)
 	exists := err == nil
 	if exists && info.IsDir() {
-		return "", usererr.Usagef("%s is a directory, not a file", name)
+		return "", usererr.WithFix(usererr.Usagef("%s is a directory, not a file", name), "add a file name to the path")
 	} else if exists && !info.Mode().IsRegular() {
 		f, err := os.OpenFile(name, os.O_WRONLY, 0)
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
@@ -194,7 +195,7 @@ func FindNetwork(networks []NetworkStatus, name string) (NetworkStatus, error) {
 	if i := slices.IndexFunc(networks, func(n NetworkStatus) bool { return n.Name == name }); i >= 0 {
 		return networks[i], nil
 	}
-	return NetworkStatus{}, fmt.Errorf("%w: there is no network %.40q; 'meshkv net ls' lists them", client.ErrNotFound, name)
+	return NetworkStatus{}, usererr.Advised(fmt.Errorf("%w: there is no network %.40q; 'meshkv net ls' lists them", client.ErrNotFound, name))
 }
 
 func segmentStatus(h HostStatus, network string) SegmentStatus {

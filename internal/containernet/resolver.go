@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/endpoint/dns"
 	"github.com/meshkv/meshkv/internal/services"
@@ -98,7 +99,7 @@ func (r Resolver) Serve(ctx context.Context, h Host, askers *Askers, listening f
 	if err != nil && h.bindsPort53 {
 		return fmt.Errorf("%w; allow TCP and UDP port %d from %s in the nftables firewall, and restart 'meshkv net run'", err, DNSPort, BridgeName)
 	} else if err != nil {
-		return fmt.Errorf("%w; if another program listens on all addresses, restrict it to other interfaces", err)
+		return usererr.Advised(fmt.Errorf("%w; if another program listens on all addresses, restrict it to other interfaces", err))
 	}
 	// The named networks cannot rely on the gateway, which may exist only while the shared network has containers.
 	namedUDP, namedTCP, err := r.Listen(ctx, netip.AddrPortFrom(h.TunnelAddr(), h.ResolverPort()))

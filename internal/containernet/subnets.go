@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/services/subnets"
 )
 
@@ -23,7 +24,7 @@ const (
 )
 
 // ErrNoNetwork means that [Init] has not been called. It matches client.ErrNotFound.
-var ErrNoNetwork = fmt.Errorf("%w: the cluster has no container network; create one with 'meshkv net init 10.42.0.0/16'", client.ErrNotFound)
+var ErrNoNetwork = usererr.Advised(fmt.Errorf("%w: the cluster has no container network; create one with 'meshkv net init 10.42.0.0/16'", client.ErrNotFound))
 
 // errRaced means that another host allocated the chosen subnet first.
 var errRaced = errors.New("another host allocated the subnet first")

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/oserr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
@@ -119,7 +120,7 @@ func (s store) load() (c storeContents, err error) {
 				continue
 			}
 			if err != nil {
-				return c, fmt.Errorf("read the registered service in %s: %w; to start without this service, remove the file", path, err)
+				return c, usererr.Advised(fmt.Errorf("read the registered service in %s: %w; to start without this service, remove the file", path, err))
 			}
 			if d.transient {
 				c.additions[d.Service.ID] = d

@@ -2,10 +2,10 @@ package bulk
 
 import (
 	"bufio"
-	"errors"
 	"fmt"
 	"io"
 	"os"
+	"syscall"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
 	"github.com/meshkv/meshkv/internal/base/usererr"
@@ -34,18 +34,18 @@ func (in Input) Open() (*os.File, error) {
 	if from == nil {
 		f, err := os.Open(in.Path)
 		if err != nil {
-			return nil, usererr.Usagef("%v", err)
+			return nil, usererr.Usagef("%w", err)
 		}
 		info, err := f.Stat()
 		switch {
 		case err == nil && info.Mode().IsRegular():
 			return f, nil
 		case err == nil && info.IsDir():
-			err = errors.New("is a directory")
+			err = syscall.EISDIR
 		}
 		defer f.Close()
 		if err != nil {
-			return nil, usererr.Usagef("%s: %v", in.Path, err)
+			return nil, usererr.Usagef("%s: %w", in.Path, err)
 		}
 		from = f
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/posixacl"
 	"github.com/meshkv/meshkv/internal/base/setting"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
 // securityDir is the subdirectory of a secured node's data directory that only its owner can access.
@@ -139,7 +140,7 @@ func grantGroup(path, name string, perm os.FileMode) error {
 		return err
 	}
 	if err := os.Chown(path, -1, group); err != nil {
-		return setting.Errorf("cannot apply %s: the file system has no ACLs, and changing the file's group failed: %w; add the node's user to group %d (SupplementaryGroups= in systemd)", setting.SocketGroup, err, group)
+		return usererr.Advised(setting.Errorf("cannot apply %s: the file system has no ACLs, and changing the file's group failed: %w; add the node's user to group %d (SupplementaryGroups= in systemd)", setting.SocketGroup, err, group))
 	}
 	return os.Chmod(path, info.Mode().Perm()|perm<<3)
 }

@@ -6,8 +6,10 @@
 package oldmessage
 
 import (
+	"errors"
 	"regexp"
 	"strings"
+	"syscall"
 )
 
 // A Message is a part of an error's text, as some released version sends it.
@@ -25,6 +27,25 @@ const (
 	MalformedCommand Message = "malformed command"
 )
 
+// The messages that this version still sends. Each source builds its text from the constant, or has a test.
+const (
+	CreateStrong  Message = "create it with mode strong"
+	TxnAPIs       Message = "(Strong.Txn or POST /v1/txn)"
+	SchemaNotJSON Message = "the schema is not valid JSON"
+	NoKeyspace    Message = "not found: no such keyspace"
+	NotReachable  Message = "node not reachable"
+	PoolExhausted Message = "nothing suitable is free: nothing suitable is free in the pool"
+	Deadline      Message = ": context deadline exceeded"
+)
+
+// The names that mark a node's message as having its own advice. Unlike sentences, they never change.
+const (
+	AnyCommand       Message = "meshkv "
+	Sudo             Message = "sudo"
+	BootstrapServers Message = "--bootstrap-servers"
+	Keyspaces        Message = "--keyspaces"
+)
+
 // The messages of other programs and libraries, which export no error for them.
 const (
 	StoreLacksKey    Message = "not found" // a raft.StableStore; Raft itself recognizes it by this text
@@ -33,6 +54,7 @@ const (
 	FilterTooComplex Message = "max number of expr" // go-bexpr
 	OtherTLSProtocol Message = "tls: no application protocol"
 	UnknownJSONField Message = "json: unknown field "
+	InvalidTOMLFloat Message = "Invalid float value: "
 )
 
 // missingChain matches the errors of each variant of iptables about a chain that Docker creates only when it starts.
@@ -44,9 +66,14 @@ func (m Message) In(err error) bool { return err != nil && strings.Contains(err.
 // Is reports whether the message is the whole text of err. err may be nil.
 func (m Message) Is(err error) bool { return err != nil && err.Error() == string(m) }
 
+// Cut returns the text of err before and after the message, and whether err has the message.
+func (m Message) Cut(err error) (before, after string, found bool) {
+	return strings.Cut(err.Error(), string(m))
+}
+
 // After returns the text of err that follows the message, and whether err has the message.
 func (m Message) After(err error) (rest string, found bool) {
-	_, rest, found = strings.Cut(err.Error(), string(m))
+	_, rest, found = m.Cut(err)
 	return rest, found
 }
 
@@ -65,6 +92,68 @@ func Detail(err error, class string) string { return strings.TrimPrefix(err.Erro
 // Without is like Detail, for an error that several layers may have wrapped in the same class.
 func Without(err error, class string) string { return strings.ReplaceAll(err.Error(), class+": ", "") }
 
+// A NodeError is an error that a node has sent to a client. It has a class, but its cause is only text.
+type NodeError interface {
+	error
+	SentByNode()
+}
+
+// FromNode returns the [NodeError] in the tree of err, or nil.
+func FromNode(err error) NodeError {
+	sent, _ := errors.AsType[NodeError](err)
+	return sent
+}
+
+// errnos maps the messages of Unix and Windows to POSIX errors.
+var errnos = map[string]syscall.Errno{
+	"no such file or directory":                  syscall.ENOENT,
+	"The system cannot find the file specified.": syscall.ENOENT,
+	"The system cannot find the path specified.": syscall.ENOENT,
+	"not a directory":                            syscall.ENOTDIR,
+	"is a directory":                             syscall.EISDIR,
+	"permission denied":                          syscall.EACCES,
+	"Access is denied.":                          syscall.EACCES,
+	"read-only file system":                      syscall.EROFS,
+	"no space left on device":                    syscall.ENOSPC,
+	"There is not enough space on the disk.":     syscall.ENOSPC,
+	"disk quota exceeded":                        syscall.EDQUOT,
+	"too many open files":                        syscall.EMFILE,
+	"cannot assign requested address":            syscall.EADDRNOTAVAIL,
+}
+
+// Errno returns the error of the node's operating system that ends its message, or nil.
+func Errno(err NodeError) error {
+	for text, errno := range errnos {
+		if strings.HasSuffix(err.Error(), text) {
+			return errno
+		}
+	}
+	return nil
+}
+
+var (
+	// internalSteps matches the steps and system calls in a node's message that mean nothing to a user.
+	internalSteps = regexp.MustCompile(`: (create session|(listen|dial) (tcp|udp|unix)[46]? \S+(: bind|: connect|: connectex)?): `)
+	// createStrong matches a node's advice for a missing strong keyspace, which fits any protocol.
+	createStrong = regexp.MustCompile(`(\S+): ` + string(CreateStrong) + `$`)
+	// cliWords replaces the parts of a node's message that are meant for Go programmers, or repeat its class.
+	cliWords = strings.NewReplacer(
+		": mesh: unknown member", ": unknown member",
+		string(TxnAPIs), "('meshkv txn'), or an eventual keyspace",
+		string(PoolExhausted), "nothing suitable is free in the pool",
+	)
+)
+
+// ForCLI returns a node's message in the terms of the command line, and without the given parts.
+func ForCLI(err NodeError, omit ...Message) string {
+	text := err.Error()
+	for _, m := range omit {
+		text = strings.ReplaceAll(text, string(m), "")
+	}
+	text = cliWords.Replace(internalSteps.ReplaceAllString(text, ": "))
+	return createStrong.ReplaceAllString(text, "$1; 'meshkv keyspace create $1 --mode strong' creates it")
+}
+
 // flagOrQuote matches a flag with the character before it, user input in double quotes, or a command in single quotes.
 var flagOrQuote = regexp.MustCompile(`(?:^|[ (])--(?:join TOKEN@HOST|[\w-]+)|"(?:[^"\\]|\\.)*"|'meshkv [^']*'`)
 
@@ -80,26 +169,34 @@ func ReplaceFlags(message string, replace func(flag string) string) string {
 	})
 }
 
-// Render returns the text of err, with another text for some of the errors in its tree. If text returns
-// true for an error, its result stands for that error, including its causes. The errors that wrap it keep their own words.
+// Render returns the text of err, with another text for some of the errors in its tree. If text returns true
+// for an error, its result stands for that error, including its causes. The errors that wrap it keep their
+// own words. An empty result omits the error, and the colon before it.
 func Render(err error, text func(error) (string, bool)) string {
-	if s, ok := text(err); ok {
-		return s
-	}
-	var causes []error
-	switch err := err.(type) {
-	case interface{ Unwrap() error }:
-		causes = []error{err.Unwrap()}
-	case interface{ Unwrap() []error }:
-		causes = err.Unwrap()
-	}
 	s := err.Error()
-	for _, cause := range causes {
-		if cause != nil {
-			s = strings.Replace(s, cause.Error(), Render(cause, text), 1)
+	for queue := []error{err}; len(queue) > 0; queue = queue[1:] {
+		e := queue[0]
+		switch other, ok := text(e); {
+		case !ok:
+			queue = append(queue, causes(e)...)
+		case other == "":
+			s = strings.Replace(s, ": "+e.Error(), "", 1)
+		default:
+			s = strings.Replace(s, e.Error(), other, 1)
 		}
 	}
 	return s
+}
+
+// causes returns the errors that err wraps directly.
+func causes(err error) []error {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return joined.Unwrap()
+	}
+	if cause := errors.Unwrap(err); cause != nil {
+		return []error{cause}
+	}
+	return nil
 }
 
 // SameText reports whether a and b are both nil, or print the same. It serves to avoid repeating a message.

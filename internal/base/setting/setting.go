@@ -45,6 +45,9 @@ var (
 	SocketGroup      = Name{"--socket-group", "Config.SocketGroup"}
 )
 
+// RootCAsToCertificate follows "set". It includes the value, which is a file only in the CLI.
+var RootCAsToCertificate = Name{"--ca-file or MESHKV_CA_FILE to a file with the certificate", "DialOptions.RootCAs to the certificate"}
+
 // Errorf is like [fmt.Errorf], but remembers the arguments that are a [Name], for [ForGo].
 func Errorf(format string, args ...any) error {
 	goArgs := slices.Clone(args)

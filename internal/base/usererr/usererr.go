@@ -1,5 +1,6 @@
 // Package usererr defines the error types that the meshkv command shares with the packages
-// behind it, including package backup, so that they need not know about exit codes.
+// behind it, including package backup, so that they need not know about exit codes. It also
+// lets an error carry its own advice.
 package usererr
 
 import (
@@ -12,13 +13,14 @@ var ErrInterrupted = errors.New("interrupted")
 
 // A UsageError reports invalid input from the user: a bad flag, argument,
 // environment variable or configuration file. The CLI exits with code 2 for it.
-type UsageError struct{ text string }
+type UsageError struct{ err error }
 
-func (e *UsageError) Error() string { return e.text }
+func (e *UsageError) Error() string { return e.err.Error() }
+func (e *UsageError) Unwrap() error { return e.err }
 
-// Usagef returns a [*UsageError] with a formatted message.
+// Usagef is like [fmt.Errorf], but returns a [*UsageError]. The exit code is 2 whatever the error wraps.
 func Usagef(format string, args ...any) error {
-	return &UsageError{text: fmt.Sprintf(format, args...)}
+	return &UsageError{fmt.Errorf(format, args...)}
 }
 
 // An Error has a message for the user and a separate cause. Unlike an error

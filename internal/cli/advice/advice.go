@@ -1,7 +1,7 @@
 // Package advice turns the error of a command into one line that names the cause and the fix.
 //
 // Nodes and the operating system report causes without knowing about the command line. This
-// package adds the command or flag that helps, unless the message already names one.
+// package adds the command or flag that helps, unless the error has its own advice; see [usererr.Fix].
 package advice
 
 import (
@@ -10,13 +10,19 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"regexp"
+	"net"
+	"os"
 	"strings"
+	"syscall"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
+	"github.com/meshkv/meshkv/internal/base/oserr"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/trust"
 )
 
 // An Invocation describes the command that has failed.
@@ -30,14 +36,18 @@ type Invocation struct {
 
 // Line formats err. If sudo is the fix, the line starts with that. Other advice follows the cause.
 func Line(err error, in Invocation) string {
-	line := plain(err)
+	line := display.OneLine(plain(err))
 	if display.ContainsToken([]byte(line)) { // the user has passed it in the wrong place
 		return Redact(line) + "; a token does not belong there: --token-file takes the path of a file with the token. To pass an access token itself, set MESHKV_ACCESS_TOKEN"
 	}
-	if first := sudo(err, line, in); first != "" {
+	if first := sudo(err, in); first != "" {
 		return first + ": " + line
 	}
-	if fix := cmp.Or(forConnection(err, line), forSuffix(line), forClass(err, line, in.Command)); fix != "" {
+	fix, own := usererr.Fix(err)
+	if !own {
+		fix = cmp.Or(forConnection(err), forCause(err), forClass(err, in.Command))
+	}
+	if fix != "" {
 		return line + "; " + fix
 	}
 	return line
@@ -46,99 +56,97 @@ func Line(err error, in Invocation) string {
 // Redact removes access tokens and join tokens from a message that may quote the user's input.
 func Redact(message string) string { return string(display.RedactTokens([]byte(message))) }
 
-// internals matches the steps and system calls in a message that mean nothing to a user.
-var internals = regexp.MustCompile(`: (create session|(listen|dial) (tcp|udp|unix)[46]? \S+(: bind|: connect|: connectex)?): `)
-
-// quotedOpen matches the system call in a file error that a usage error quotes.
-var quotedOpen = regexp.MustCompile(`(^|: )open (\S+: )`)
-
-// noStrongKeyspace matches a node's advice for a missing strong keyspace, which fits any protocol.
-var noStrongKeyspace = regexp.MustCompile(`(\S+): create it with mode strong$`)
-
-// rewordings replaces the parts of a message that are meant for Go programmers, or repeat its class.
-var rewordings = strings.NewReplacer(
-	": mesh: unknown member", ": unknown member",
-	"set DialOptions.RootCAs to the certificate", "set --ca-file or MESHKV_CA_FILE to a file with the certificate",
-	"(Strong.Txn or POST /v1/txn)", "('meshkv txn'), or an eventual keyspace",
-	"nothing suitable is free: nothing suitable is free in the pool", "nothing suitable is free in the pool",
-)
-
-// plain returns the text of err as one line, in the terms of the command line.
+// plain returns the text of err in the terms of the command line: with flags instead of Go
+// fields, and without the names of system calls.
 func plain(err error) string {
-	line := err.Error()
-	if path := (*fs.PathError)(nil); errors.As(err, &path) {
-		line = strings.Replace(line, path.Error(), path.Path+": "+path.Err.Error(), 1)
-	} else if errors.As(err, new(*usererr.UsageError)) {
-		line = quotedOpen.ReplaceAllString(line, "$1$2")
+	// These classes are a better cause than the deadline that has ended the wait.
+	omitDeadline := errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrTimeout) || errors.Is(err, client.ErrUnavailable)
+	return oldmessage.Render(err, func(cause error) (string, bool) {
+		switch cause := cause.(type) {
+		case *setting.GoError:
+			return plain(setting.ForCLI(cause)), true
+		case *fs.PathError:
+			return cause.Path + ": " + cause.Err.Error(), true
+		case *net.OpError:
+			wrapped := cause != err // the wrapping error names the address
+			if wrapped && (cause.Op == "listen" || cause.Op == "dial") {
+				return withoutSyscall(cause.Err).Error(), true
+			}
+		case oldmessage.NodeError:
+			if omitDeadline {
+				return oldmessage.ForCLI(cause, oldmessage.Deadline), true
+			}
+			return oldmessage.ForCLI(cause), true
+		}
+		return "", omitDeadline && cause == context.DeadlineExceeded
+	})
+}
+
+func withoutSyscall(err error) error {
+	if call, ok := err.(*os.SyscallError); ok {
+		return call.Err
 	}
-	if errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrTimeout) || errors.Is(err, client.ErrUnavailable) {
-		line = strings.ReplaceAll(line, ": "+context.DeadlineExceeded.Error(), "") // the line already has a cause
-	}
-	line = internals.ReplaceAllString(display.OneLine(line), ": ")
-	line = rewordings.Replace(line)
-	return noStrongKeyspace.ReplaceAllString(line, "$1; 'meshkv keyspace create $1 --mode strong' creates it")
+	return err
 }
 
 // sudo returns the advice to use sudo, if root would not get err.
-func sudo(err error, line string, in Invocation) string {
-	// These errors have their cause only as text. Others with that text come from the node's own files.
-	local := errors.As(err, new(*usererr.UsageError)) || errors.Is(err, client.ErrUnavailable) && strings.Contains(line, remote.UnixScheme)
+func sudo(err error, in Invocation) string {
+	_, own := usererr.Fix(err)
 	switch {
-	case !in.CanSudo, strings.Contains(line, "sudo"):
-	case errors.Is(err, client.ErrDenied) && in.Anonymous:
+	case !in.CanSudo, oldmessage.Sudo.In(oldmessage.FromNode(err)):
+	case errors.Is(err, client.ErrDenied) && in.Anonymous && !own:
 		return "on a node of a secured cluster, run the command with sudo"
-	case errors.Is(err, fs.ErrPermission), local && strings.Contains(line, ": "+fs.ErrPermission.Error()):
+	case errors.Is(err, fs.ErrPermission):
 		return "run the command with sudo"
 	}
 	return ""
 }
 
-// packagedService follows an error that advises the agent's flags --init and --join.
-const packagedService = "for the packaged service, run 'sudo meshkv init' or 'sudo meshkv join TOKEN@HOST' instead of passing --init or --join"
-
-// suffixes maps a cause to its fix. A cause is matched as text, because it may come from a node or be
-// quoted in a usage error. It must end the line, so a message that has its own advice gets no other.
-var suffixes = [][2]string{
-	{"no such file or directory", "check the path, and create any directory that is missing"},
-	{"The system cannot find the file specified.", "check the path"},
-	{"The system cannot find the path specified.", "check the path, and create any directory that is missing"},
-	{"not a directory", "a part of the path is a file, so check the path"},
-	{"is a directory", "name a file instead"},
-	{"is a directory, not a file", "add a file name to the path"},
-	{"permission denied", "give this user access, or choose another path"},
-	{"read-only file system", "choose a path on a writable file system"},
-	{"no space left on device", "free some space, or choose a path on another disk"},
-	{"There is not enough space on the disk.", "free some space, or choose a path on another disk"},
-	{"Access is denied.", "give this user access, or choose another path"},
-	{"disk quota exceeded", "free some space, or choose a path on another disk"},
-	{"too many open files", "raise the limit with 'ulimit -n', or with LimitNOFILE under systemd"},
-	{"source: connection refused", "check the host and port of FROM, and that the server is running"},
-	{"destination: connection refused", "check the host and port of TO; an agent needs --redis"},
-	{"cannot assign requested address", "use an address that this machine has"},
-	{"--insecure if the network is trusted", packagedService},
-	{"--insecure if the whole network is trusted", packagedService},
-	{"command not found, or not executable", "check the command's name, its permissions and PATH"},
-	{"access token: invalid or truncated token", "copy the whole token, which starts with mkvt_ (a join token does not work here); 'meshkv token NAME' on a server issues a new one"},
-	{"requires an access token at this address", "write --addr https://HOST, and pass the token with --token-file or MESHKV_ACCESS_TOKEN; 'meshkv token NAME --read KEYSPACE' on a server creates one"},
-	{"invalid or truncated token", "copy the whole command that 'meshkv join-token' prints on a server"},
-}
-
-func forSuffix(line string) string {
-	for _, s := range suffixes {
-		if strings.HasSuffix(line, s[0]) {
-			return s[1]
-		}
+// forCause returns the advice for an error of the operating system, here or on a node, and for an invalid join token.
+func forCause(err error) string {
+	if errors.As(err, new(*usererr.Error)) { // the message does not show the cause
+		return ""
+	}
+	if sent := oldmessage.FromNode(err); sent != nil {
+		err = oldmessage.Errno(sent)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "check the path, and create any directory that is missing"
+	case oserr.Is(err, syscall.ENOTDIR):
+		return "a part of the path is a file, so check the path"
+	case oserr.Is(err, syscall.EISDIR):
+		return "name a file instead"
+	case accessDenied(err):
+		return "give this user access, or choose another path"
+	case oserr.Is(err, syscall.EROFS):
+		return "choose a path on a writable file system"
+	case oserr.DiskFull(err):
+		return "free some space, or choose a path on another disk"
+	case oserr.Is(err, syscall.EMFILE):
+		return "raise the limit with 'ulimit -n', or with LimitNOFILE under systemd"
+	case oserr.Is(err, syscall.EADDRNOTAVAIL):
+		return "use an address that this machine has"
+	case errors.Is(err, trust.ErrToken):
+		return "copy the whole command that 'meshkv join-token' prints on a server"
 	}
 	return ""
+}
+
+// accessDenied reports whether the permissions of a file have caused err. EPERM instead means that a process lacks a privilege.
+func accessDenied(err error) bool {
+	return errors.Is(err, fs.ErrPermission) && !errors.Is(err, syscall.EPERM)
 }
 
 const unknownOutcome = "the write may or may not have been applied: read the key before writing again"
 
 // forClass returns the advice for the class of a node's error.
-func forClass(err error, line, command string) string {
+func forClass(err error, command string) string {
+	sent := oldmessage.FromNode(err)
+	unreachable := errors.Is(err, client.ErrUnavailable) || oldmessage.NotReachable.In(sent) // a node sends only one class
 	switch {
-	case strings.Contains(line, "--bootstrap-servers"), strings.Contains(line, "--keyspaces"): // the message already suggests an action
-	case errors.Is(err, client.ErrUnknownOutcome) && strings.Contains(line, client.ErrUnavailable.Error()): // a node sends the cause only as text
+	case oldmessage.BootstrapServers.In(sent), oldmessage.Keyspaces.In(sent): // the message already suggests an action
+	case errors.Is(err, client.ErrUnknownOutcome) && unreachable:
 		return "a node that the write needs did not answer, and a strong keyspace may have lost its quorum: " +
 			"'meshkv doctor' shows which nodes are down; " + unknownOutcome
 	case errors.Is(err, client.ErrUnknownOutcome):
@@ -157,8 +165,8 @@ func forClass(err error, line, command string) string {
 		return "a larger --timeout allows more time"
 	case errors.Is(err, client.ErrJoining):
 		return "'meshkv wait' returns when the node is ready"
-	case strings.Contains(line, "meshkv "), strings.Contains(line, "did you mean"): // as above
-	case strings.Contains(line, "the schema is not valid JSON"):
+	case oldmessage.AnyCommand.In(sent), oldmessage.CreateStrong.In(sent): // as above
+	case oldmessage.SchemaNotJSON.In(sent):
 		return `pass a file with a JSON Schema, such as {"type":"object"}`
 	case errors.Is(err, client.ErrPoolExhausted) && command == "pool":
 		return "free a block, or widen the range with 'meshkv pool KS/POOL define FIRST LAST'"
@@ -169,7 +177,7 @@ func forClass(err error, line, command string) string {
 	case errors.Is(err, client.ErrWrongType):
 		return "'meshkv ls KS/KEY' shows the type"
 	case errors.Is(err, client.ErrNotFound):
-		return forMissing(err, line, command)
+		return forMissing(err, command)
 	}
 	return ""
 }
@@ -199,9 +207,10 @@ var listings = map[string]string{
 }
 
 // forMissing returns the advice for a name that does not exist.
-func forMissing(err error, line, command string) string {
+func forMissing(err error, command string) string {
 	parent, _, _ := strings.Cut(command, " ")
-	if command != "keyspace restore" && (errors.Is(err, client.ErrNoKeyspace) || strings.Contains(line, client.ErrNoKeyspace.Error())) {
+	noKeyspace := errors.Is(err, client.ErrNoKeyspace) || oldmessage.NoKeyspace.In(oldmessage.FromNode(err))
+	if noKeyspace && command != "keyspace restore" {
 		return listKeyspaces
 	}
 	return cmp.Or(listings[command], listings[parent])

@@ -3,22 +3,21 @@ package advice
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
-	"github.com/meshkv/meshkv/node"
 )
 
-// forConnection returns the advice for a target node or a join address that does not answer.
-func forConnection(err error, line string) string {
-	if errors.Is(err, node.ErrNoServer) && strings.Contains(line, ":"+remote.APIPort+": ") {
-		return "port " + remote.APIPort + " is for the API; a node joins at the mesh address, whose default port is " + remote.MeshPort
-	}
+// forConnection returns the advice for a target node that does not answer.
+func forConnection(err error) string {
 	var unreachable remote.UnreachableError
 	if !errors.As(err, &unreachable) {
 		return ""
@@ -28,11 +27,11 @@ func forConnection(err error, line string) string {
 		return "for a Unix socket, write --addr " + remote.UnixScheme + "/PATH"
 	case strings.HasSuffix(addr, ":"+remote.MeshPort):
 		return "port " + remote.MeshPort + " is for traffic between nodes; --addr takes the API address, whose default port is " + remote.APIPort
-	case strings.Contains(line, ": lookup "):
+	case errors.As(err, new(*net.DNSError)):
 		return "check the host name in --addr or MESHKV_ADDR"
-	case strings.HasSuffix(line, "permission denied"):
+	case accessDenied(err):
 		return "" // the node may be running
-	case strings.HasSuffix(line, "no route to host"), strings.HasSuffix(line, "network is unreachable"):
+	case oserr.Is(err, syscall.EHOSTUNREACH, syscall.ENETUNREACH):
 		return "check the address in --addr or MESHKV_ADDR, and the firewalls on the way"
 	case unreachable.Advise != nil && (errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)):
 		return unreachable.Advise() + "; if the node is starting with a long --startup-wait, retry once its /readyz returns 200"

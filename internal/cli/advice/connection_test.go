@@ -17,12 +17,12 @@ func TestAdviceForSilentPort(t *testing.T) {
 	}
 	dialer := remote.Dialer{Addr: ln.Addr().String(), Timeout: 100 * time.Millisecond, Advise: func() string { return "start the node" }}
 	err = dialer.Do(t.Context(), nil)
-	if got := forConnection(err, ""); !strings.Contains(got, "--startup-wait") {
+	if got := forConnection(err); !strings.Contains(got, "--startup-wait") {
 		t.Errorf("advice for %v: got %q, want it to name --startup-wait", err, got)
 	}
 	ln.Close()
 	_, err = dialer.Connect(t.Context())
-	if got := forConnection(err, ""); got != "start the node" {
+	if got := forConnection(err); got != "start the node" {
 		t.Errorf("advice for %v: got %q, want only how to start the node", err, got)
 	}
 }

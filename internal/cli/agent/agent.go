@@ -135,7 +135,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	tuneGC(o.LookupEnv)
 	setMemoryLimit(memory, o.LookupEnv)
 	if err := failpoint.Start(); err != nil {
-		return nil, usererr.Usagef("%v", err)
+		return nil, usererr.Usagef("%w", err)
 	}
 	if o.QuietIfSecured && s.secured() {
 		c.level.Set(slog.LevelWarn)

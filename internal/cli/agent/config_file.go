@@ -13,6 +13,7 @@ import (
 	"github.com/BurntSushi/toml"
 	"github.com/spf13/pflag"
 
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/spelling"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
@@ -28,13 +29,13 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 		if errors.As(err, &perr) {
 			err = perr.Err
 		}
-		return []error{usererr.Usagef("config file %s: %v", path, err)}
+		return []error{usererr.Usagef("config file %s: %w", path, err)}
 	}
 	values := map[string]any{}
 	if _, err := toml.Decode(string(text), &values); err != nil {
-		cause := strings.TrimPrefix(display.OneLine(err.Error()), "toml: ")
-		if before, start, ok := strings.Cut(cause, "Invalid float value: "); ok { // usually an IP address
-			cause = fmt.Sprintf("%sthis value needs quotation marks: %q", before, bareValue(string(text), err, strings.Trim(start, `"`)))
+		cause := errors.New(display.OneLine(oldmessage.Detail(err, "toml")))
+		if before, start, ok := oldmessage.InvalidTOMLFloat.Cut(cause); ok { // usually an IP address
+			cause = fmt.Errorf("%sthis value needs quotation marks: %q", before, bareValue(string(text), err, strings.Trim(start, `"`)))
 		}
 		return []error{usererr.Usagef(`config file %s: %s; the file is TOML, with lines such as name = "host-1" and join = ["10.0.0.1"]`, path, cause)}
 	}
@@ -46,7 +47,7 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 		}
 		text, err := flagText(values[key], f.Value.Type() == new(RedisDatabases).Type())
 		if err != nil {
-			errs = append(errs, usererr.Usagef("config file %s: %s: %v", path, key, err))
+			errs = append(errs, usererr.Usagef("config file %s: %s: %w", path, key, err))
 			continue
 		}
 		if f.Changed {

@@ -44,7 +44,7 @@ func (o *Options) bridgeClient() (*consulclient.Client, error) {
 	}
 	c, err := consulclient.New(consulclient.Options{Addr: s.Addr, TokenFile: s.TokenFile, Getenv: o.getenv, Dial: o.System.Dial, Timeout: consulbridge.RequestTimeout})
 	if err != nil {
-		return nil, usererr.Usagef("--consul-bridge: %v", err)
+		return nil, usererr.Usagef("--consul-bridge: %w", err)
 	}
 	return c, nil
 }

@@ -53,11 +53,11 @@ func listenDNS(sys System, s *Settings) (*endpoint, error) {
 	}
 	l := &dnsListener{options: dns.Options{Domain: s.DNS.Domain, Datacenter: s.Datacenter, TTL: s.DNS.TTL, MaxAddresses: s.DNS.MaxAddresses, OnlyPassing: s.DNS.OnlyPassing}}
 	if err := l.options.Validate(); err != nil {
-		return nil, usererr.Usagef("--dns: %v", err)
+		return nil, usererr.Usagef("--dns: %w", err)
 	}
 	forwarders, err := dns.ParseForwarders(s.DNS.Forward)
 	if err != nil {
-		return nil, usererr.Usagef("--dns-forward: %v", err)
+		return nil, usererr.Usagef("--dns-forward: %w", err)
 	}
 	if len(forwarders) > 0 {
 		l.options.Forwarders = func() []netip.AddrPort { return forwarders }

@@ -64,14 +64,14 @@ func openEndpoint(sys System, protocol, addr string, s *Settings) (*endpoint, er
 	case s.HTTP == "off" && !s.secured():
 		return nil, usererr.Usagef("--%s requires the node's API; set --http to an address instead of off", protocol)
 	case !s.Insecure && !s.secured() && !isLoopback(addr):
-		return nil, usererr.Usagef("--%s %q is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or pass --insecure if the whole network is trusted", protocol, display.Printable(addr))
+		return nil, usererr.WithFix(usererr.Usagef("--%s %q is not loopback, and this node is not secured: create a secured cluster with --init, join one with --join TOKEN@HOST, or pass --insecure if the whole network is trusted", protocol, display.Printable(addr)), usererr.SecurePackagedService)
 	}
 	ln, err := sys.Listen(addr)
 	if oserr.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("%w: %s address %s is taken: stop the other process or choose another with --%s", node.ErrAddrInUse, protocol, addr, protocol)
 	}
 	if err != nil {
-		return nil, usageError(err, "--%s %q: %v", protocol, display.Printable(addr), err)
+		return nil, usererr.Usagef("--%s %q: %w", protocol, display.Printable(addr), err)
 	}
 	timeout, _ := s.shutdownTimeouts()
 	return &endpoint{protocol: protocol, listener: ln, timeout: timeout}, nil

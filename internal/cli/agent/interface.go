@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"strings"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
 // errNoInterfaceAddr means that an interface has no usable address yet.
@@ -82,7 +84,7 @@ func (s *Settings) resolveInterfaces() (err error) {
 		addrs := splitAddrs(*setting.value)
 		for i := range addrs {
 			if addrs[i], err = ResolveInterface(addrs[i]); err != nil {
-				return usageError(err, "--%s %s: %v; bring the interface up, or name another", setting.name, addrs[i], err)
+				return usererr.Advised(usererr.Usagef("--%s %s: %w; bring the interface up, or name another", setting.name, addrs[i], err))
 			}
 		}
 		*setting.value = strings.Join(addrs, ",")

@@ -10,7 +10,6 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
-	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/services"
 )
 
@@ -65,7 +64,7 @@ func serviceFileError(err error) error {
 	if err == nil {
 		return nil
 	}
-	return usererr.Usagef("--service-files: %s", display.OneLine(err.Error()))
+	return usererr.Usagef("--service-files: %w", err)
 }
 
 // declareServices registers the services and checks from files in place of those that were

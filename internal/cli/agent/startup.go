@@ -77,9 +77,9 @@ func withSandboxAdvice(err error, dataDir string) error {
 	var op *net.OpError
 	switch denied := errors.Is(err, fs.ErrPermission); {
 	case errors.Is(err, node.ErrDataDir) && dataDir != packaged.StateDir && (denied || oserr.Is(err, syscall.EROFS)):
-		return fmt.Errorf("%w; or, under systemd, %s", err, packaged.DataDirAdvice(dataDir))
+		return usererr.Advised(fmt.Errorf("%w; or, under systemd, %s", err, packaged.DataDirAdvice(dataDir)))
 	case denied && errors.As(err, &op) && op.Op == "listen":
-		return fmt.Errorf("%w; for a port below 1024 under systemd, %s", err, packaged.PortAdvice)
+		return usererr.Advised(fmt.Errorf("%w; for a port below 1024 under systemd, %s", err, packaged.PortAdvice))
 	}
 	return err
 }
@@ -115,18 +115,12 @@ func (s *Settings) EnrollmentStatus() string {
 // notifyStatus sets the text that "systemctl status" shows.
 func notifyStatus(text string) { notifySystemd("STATUS=" + display.OneLine(text)) }
 
-// usageError returns a [*usererr.UsageError] with the given text that also wraps cause.
-func usageError(cause error, format string, args ...any) error {
-	usage := usererr.Usagef(format, args...)
-	return &usererr.Error{Text: usage.Error(), Cause: errors.Join(usage, cause)}
-}
-
 // nodeError converts an error of package node. The result names CLI flags instead of Go
 // fields, and is a usage error if the configuration is invalid.
 func nodeError(err error) error {
 	err = setting.ForCLI(err)
 	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherCluster) {
-		return usageError(err, "%s", display.OneLine(err.Error()))
+		return usererr.Usagef("%w", err)
 	}
 	return err
 }

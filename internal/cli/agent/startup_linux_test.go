@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/gossip/mesh"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -44,7 +45,7 @@ func TestStatusWhileStarting(t *testing.T) {
 func TestSandboxAdvice(t *testing.T) {
 	for want, err := range map[string]error{
 		"ReadWritePaths=/mnt/data": fmt.Errorf("%w: %w", node.ErrDataDir, syscall.EROFS),
-		"CAP_NET_BIND_SERVICE":     usageError(&net.OpError{Op: "listen", Err: syscall.EACCES}, "--dns"),
+		"CAP_NET_BIND_SERVICE":     usererr.Usagef("--dns: %w", &net.OpError{Op: "listen", Err: syscall.EACCES}),
 	} {
 		if got := withSandboxAdvice(err, "/mnt/data"); !strings.Contains(got.Error(), want) {
 			t.Errorf("got %q, want %q in it", got, want)

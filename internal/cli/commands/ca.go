@@ -108,7 +108,7 @@ func (a *app) remoteCACerts(ctx context.Context) (certs []*x509.Certificate, err
 	}
 	token, err := trust.ParseAccessToken(a.accessToken)
 	if err != nil {
-		return nil, usererr.Usagef("access token: %v", err)
+		return nil, usererr.WithFix(usererr.Usagef("access token: %w", err), usererr.CopyAccessToken)
 	}
 	return certs, a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
 		dialer, ok := c.(interface {

@@ -29,11 +29,11 @@ func (a *app) caExtendCommand() *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			text, err := textfile.ReadFile(args[0])
 			if err != nil {
-				return usererr.Usagef("ca extend: %v", err)
+				return usererr.Usagef("ca extend: %w", err)
 			}
 			authority, err := trust.ParseAuthority(text)
 			if err != nil {
-				return usererr.Usagef("ca extend %s: %v", display.Printable(args[0]), err)
+				return usererr.Usagef("ca extend %s: %w", display.Printable(args[0]), err)
 			}
 			if !trust.External(authority.Chain()) {
 				return usererr.Usagef("ca extend %s: the cluster signed this certificate itself, so no external CA can extend it; to get a new CA certificate, run 'meshkv ca rotate --renew'", display.Printable(args[0]))
@@ -56,10 +56,10 @@ func (a *app) caExtendCommand() *cobra.Command {
 func (a *app) extendCA(file string, authority *trust.Authority, signedFile string) error {
 	text, err := textfile.ReadFile(signedFile)
 	if err != nil {
-		return usererr.Usagef("ca extend: --signed: %v", err)
+		return usererr.Usagef("ca extend: --signed: %w", err)
 	}
 	if authority, err = authority.Extend(text, time.Now()); err != nil {
-		return usererr.Usagef("ca extend: --signed %s: %v", display.Printable(signedFile), err)
+		return usererr.Usagef("ca extend: --signed %s: %w", display.Printable(signedFile), err)
 	}
 	if text, err = authority.Encode(); err == nil {
 		err = durable.ReplaceFile(file, text)

@@ -129,10 +129,10 @@ func (a *app) importSignedCA(dir, signedFile string, now time.Time) error {
 		return fmt.Errorf("ca init: %s: %w", unsigned, err)
 	}
 	if text, err = textfile.ReadFile(signedFile); err != nil {
-		return usererr.Usagef("ca init: --signed: %v", err)
+		return usererr.Usagef("ca init: --signed: %w", err)
 	}
 	if authority, err = authority.Signed(text, now); err != nil {
-		return usererr.Usagef("ca init: --signed %s: %v", signedFile, err)
+		return usererr.Usagef("ca init: --signed %s: %w", signedFile, err)
 	}
 	if err := a.writeCA(dir, authority, now); err != nil {
 		return err

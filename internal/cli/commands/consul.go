@@ -37,7 +37,7 @@ func consulClient(a *app, name, addr, tokenFile string) (*consulclient.Client, e
 	}
 	c, err := consulclient.New(consulclient.Options{Addr: addr, TokenFile: tokenFile, Getenv: getenv, Dial: a.sys.Dial, Timeout: a.timeout})
 	if err != nil {
-		return nil, usererr.Usagef("%s: %v", name, err)
+		return nil, usererr.Usagef("%s: %w", name, err)
 	}
 	return c, nil
 }

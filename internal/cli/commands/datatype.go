@@ -46,7 +46,7 @@ func atLeastArgs(names ...string) cobra.PositionalArgs {
 // which pflag would parse as a flag.
 func withNegativeNumberHint(cmd *cobra.Command, example string) *cobra.Command {
 	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return usererr.Usagef("%v; put a negative number after --: %s; '%s --help' lists the flags", err, example, cmd.CommandPath())
+		return usererr.Usagef("%w; put a negative number after --: %s; '%s --help' lists the flags", err, example, cmd.CommandPath())
 	})
 	return cmd
 }

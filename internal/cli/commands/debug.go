@@ -70,7 +70,7 @@ func (a *app) debug(ctx context.Context, out string, filter memberFilter) (err e
 		return usererr.Usagef("--out %s exists: choose another name, or remove it", out)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; choose another file with --out, or write to stdout with --out -", err)
+		return usererr.Advised(fmt.Errorf("%w; choose another file with --out, or write to stdout with --out -", err))
 	}
 	defer f.Close()
 	stats, err := doctor.WriteBundle(ctx, f, o)

@@ -77,10 +77,10 @@ func (a *app) initCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if authority != "" {
 				if r.authority, err = textfile.ReadFile(authority); err != nil {
-					return usererr.Usagef("--authority: %v", err)
+					return usererr.Usagef("--authority: %w", err)
 				}
 				if _, err := trust.ParseAuthority(r.authority); err != nil {
-					return usererr.Usagef("--authority %s: %v; pass a copy of a server's security/authority.pem, which has the CA's private key, unlike a backup or the output of 'meshkv ca show'", display.Printable(authority), err)
+					return usererr.Usagef("--authority %s: %w; pass a copy of a server's security/authority.pem, which has the CA's private key, unlike a backup or the output of 'meshkv ca show'", display.Printable(authority), err)
 				}
 			}
 			return a.enroll(cmd.Context(), r)
@@ -137,7 +137,7 @@ func (a *app) joinEntries(args []string, file string) (entries []string, err err
 		}
 		text, err := a.readJoinToken(file)
 		if err != nil {
-			return nil, usererr.Usagef("--token-file: %v", err)
+			return nil, usererr.Usagef("--token-file: %w", err)
 		}
 		token, hosts, _ = strings.Cut(strings.TrimSpace(text), "@")
 		hosts = cmp.Or(arg, hosts)
@@ -177,7 +177,7 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 		return err
 	}
 	if unit != nil && a.sys.CanSudo() {
-		return &usererr.Error{Text: "only root can set up meshkv.service; run the command with sudo", Cause: client.ErrDenied}
+		return usererr.Advised(&usererr.Error{Text: "only root can set up meshkv.service; run the command with sudo", Cause: client.ErrDenied})
 	}
 	s, err := a.serviceSettings(r.name)
 	if err != nil {
@@ -313,7 +313,7 @@ func (a *app) startService(ctx context.Context, unit packaged.Unit, s agent.Sett
 			fmt.Fprintln(progress, "warning:", warning)
 		}
 		if err := cmp.Or(append(errs, agent.CheckUnit(s, unit)...)...); err != nil {
-			return usererr.Usagef("the node is enrolled, but its service cannot start with %s: %v; then repeat this command", a.service.Config, err)
+			return usererr.Advised(usererr.Usagef("the node is enrolled, but its service cannot start with %s: %w; then repeat this command", a.service.Config, err))
 		}
 	}
 	progress.show("starting meshkv.service")

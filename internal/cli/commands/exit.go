@@ -92,3 +92,8 @@ func errorLine(ctx context.Context, err error, in advice.Invocation) string {
 type childExit struct{ code int }
 
 func (e *childExit) Error() string { return fmt.Sprintf("the command exited with code %d", e.code) }
+
+// errNoCommand reports that meshkv cannot run the command that the user has named.
+func errNoCommand(name string) error {
+	return usererr.WithFix(usererr.Usagef("%s: command not found, or not executable", name), "check the command's name, its permissions and PATH")
+}

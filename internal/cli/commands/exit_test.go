@@ -28,6 +28,8 @@ func TestExitCode(t *testing.T) {
 		{client.ErrUnknownOutcome, nil, 1},
 		{client.ErrBadRequest, nil, 2},
 		{usererr.Usagef("x"), nil, 2},
+		{usererr.Usagef("x: %w", client.ErrNotFound), nil, 2},
+		{usererr.WithFix(client.ErrNotFound, "x"), nil, 3},
 		{client.ErrNotFound, nil, 3},
 		{client.ErrConflict, nil, 4},
 		{client.ErrSessionLost, nil, 4},
@@ -71,7 +73,7 @@ func TestExitCode(t *testing.T) {
 
 // A node's error keeps only its first class, so the cause arrives as text.
 func TestUnknownOutcomeNamesTheQuorum(t *testing.T) {
-	err := fmt.Errorf("%w: %v: %v", client.ErrUnknownOutcome, client.ErrUnavailable, context.DeadlineExceeded)
+	err := client.ErrorOf("unknown_outcome", fmt.Sprintf("%v: %v: %v", client.ErrUnknownOutcome, client.ErrUnavailable, context.DeadlineExceeded))
 	line := errorLine(context.Background(), err, advice.Invocation{Command: "put"})
 	for _, want := range []string{"quorum", "meshkv doctor", "read the key"} {
 		if !strings.Contains(line, want) {
@@ -117,7 +119,7 @@ func TestSudoComesFirst(t *testing.T) {
 		{"root", true, "", client.ErrDenied, "denied"},
 		{"user with an address", false, "--addr host-1", client.ErrDenied, "denied"},
 		{"user on the socket", false, "--addr unix:///a.sock", client.ErrDenied, "denied"},
-		{"file of the node", false, "", errors.New("a.hcl: permission denied"), "a.hcl: permission denied; give this user access, or choose another path"},
+		{"file of the node", false, "", client.ErrorOf("internal", "a.hcl: permission denied"), "a.hcl: permission denied; give this user access, or choose another path"},
 	} {
 		cmd := newCommand(t, strings.Fields("members "+c.args)...)
 		cmd.app.sys = userSystem{root: c.root}

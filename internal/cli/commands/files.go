@@ -79,7 +79,7 @@ func (a *app) filesReportCommand(cmd *cobra.Command, print func(w *bufio.Writer,
 			case snap.Unreadable != nil:
 				fmt.Fprintln(a.stderr, "meshkv: "+display.OneLine(snap.Unreadable.Error()))
 			case len(snap.Pushes) == 0 && len(snap.Hosts) == 0:
-				return &usererr.Error{Text: args[0] + " has no push and no host; check its name, or run 'meshkv files push DIR " + args[0] + "' to publish a directory", Cause: client.ErrNotFound}
+				return usererr.Advised(&usererr.Error{Text: args[0] + " has no push and no host; check its name, or run 'meshkv files push DIR " + args[0] + "' to publish a directory", Cause: client.ErrNotFound})
 			}
 			return a.buffered(func(w *bufio.Writer) error { return print(w, snap) })
 		})

@@ -70,7 +70,7 @@ func filesEraseCommand(a *app) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := path.Clean(args[1])
 			if err := plan.CheckPath(name); err != nil {
-				return usererr.Usagef("%v; give PATH relative to the pushed directory", err)
+				return usererr.Advised(usererr.Usagef("%w; give PATH relative to the pushed directory", err))
 			} else if o.Wait <= 0 {
 				return usererr.Usagef("--wait must be positive")
 			}

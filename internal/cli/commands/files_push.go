@@ -57,7 +57,7 @@ func (a *app) addPushFlags(cmd *cobra.Command, p *pushFlags) *cobra.Command {
 			return usererr.Usagef("--stages requires a positive --wait")
 		}
 		if p.Stages, err = plan.ParseStages(p.stageList); err != nil {
-			return usererr.Usagef("--stages: %v", err)
+			return usererr.Usagef("--stages: %w", err)
 		}
 		return nil
 	}
@@ -84,7 +84,7 @@ func (a *app) filesPushCommand() *cobra.Command {
 				return swappedArgs(cmd, args)
 			}
 			if err := plan.Excludes(excludes).Validate(); err != nil {
-				return usererr.Usagef("--exclude: %v", err)
+				return usererr.Usagef("--exclude: %w", err)
 			}
 			content, err := files.ReadDir(args[0], excludes...)
 			if err != nil {

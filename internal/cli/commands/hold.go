@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
@@ -52,7 +51,7 @@ func (a *app) holdEntry(ctx context.Context, what string, entry client.HoldEntry
 	a.signals.handleHangup()
 	if len(argv) > 0 {
 		if _, err := exec.LookPath(argv[0]); err != nil {
-			return usererr.Usagef("%s: command not found, or not executable", argv[0])
+			return errNoCommand(argv[0])
 		}
 	}
 	starting, cancel := a.deadline(ctx)

@@ -110,7 +110,7 @@ func (a *app) confirmRemoval(ctx context.Context, name string, erase bool) error
 	contents := "all its keys"
 	err := a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
 		if absent := notes.Lookup(ctx, c, name).Absent(); absent != "" && !erase { // --erase also applies to a removed keyspace
-			return &usererr.Error{Text: absent, Cause: client.ErrNotFound}
+			return usererr.Advised(&usererr.Error{Text: absent, Cause: client.ErrNotFound})
 		}
 		// The counts are only informative, so ignore errors. A keyspace that cannot
 		// report its counts can still be removed.

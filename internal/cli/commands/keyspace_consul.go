@@ -23,7 +23,7 @@ func (a *app) moveConsulPrefix(ctx context.Context, name, strong, prefix string)
 	call := &client.Call{Op: client.OpMoveConsulPrefix, Keyspace: name, Key: strong}
 	if prefix != noLimit {
 		if err := consulmount.CheckPrefix(prefix); err != nil {
-			return usererr.Usagef("--consul-prefix %q: %v", display.Printable(prefix), err)
+			return usererr.Usagef("--consul-prefix %q: %w", display.Printable(prefix), err)
 		}
 		call.Key += "/" + prefix
 	}

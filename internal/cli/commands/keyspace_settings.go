@@ -80,7 +80,7 @@ func (a *app) keyspaceSetCommand() *cobra.Command {
 				}
 				n, err := parseLimit(each.text, each.size)
 				if err != nil {
-					return usererr.Usagef("--%s %q: %v", each.flag, display.Printable(each.text), err)
+					return usererr.Usagef("--%s %q: %w", each.flag, display.Printable(each.text), err)
 				}
 				*each.to = &n
 			}
@@ -196,7 +196,7 @@ func (a *app) readSchema(name string) (string, error) {
 	default:
 		f, err := os.Open(name)
 		if err != nil {
-			return "", usererr.Usagef("--schema: %v", err)
+			return "", usererr.Usagef("--schema: %w", err)
 		}
 		defer f.Close()
 		r = f

@@ -81,7 +81,7 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 			}
 			var err error
 			if spec.Quota, err = display.ParseSize(quota); err != nil {
-				return usererr.Usagef("--quota %q: %v", display.Printable(quota), err)
+				return usererr.Usagef("--quota %q: %w", display.Printable(quota), err)
 			}
 			ordered := cmd.Flags().Changed("order")
 			if ordered && spec.Mode == modeStrong {

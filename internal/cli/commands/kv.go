@@ -220,7 +220,7 @@ func (a *app) getCommand() *cobra.Command {
 				e, err := ks.Get(ctx, key, &o)
 				if errors.Is(err, client.ErrWrongType) {
 					if v, viewErr := ks.View(ctx, key, nil); viewErr == nil && v.Type != client.TypeRegister {
-						err = &usererr.Error{Text: client.ErrWrongType.Error() + ": " + advice.Read(args[0], v), Cause: err}
+						err = usererr.Advised(&usererr.Error{Text: client.ErrWrongType.Error() + ": " + advice.Read(args[0], v), Cause: err})
 					}
 				}
 				if err != nil {

@@ -171,7 +171,7 @@ func (a *app) hold(ctx context.Context, h lockRequest) error {
 	if len(h.argv) > 0 {
 		path, err := exec.LookPath(h.argv[0])
 		if err != nil {
-			return usererr.Usagef("%s: command not found, or not executable", h.argv[0])
+			return errNoCommand(h.argv[0])
 		}
 		h.argv[0] = path
 	}

@@ -98,10 +98,10 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 		return err
 	}
 	if resolver.Forwarders, err = dns.ParseForwarders(o.forwarders); err != nil {
-		return usererr.Usagef("--dns-forward: %v", err)
+		return usererr.Usagef("--dns-forward: %w", err)
 	}
 	if err := (dns.Options{Domain: o.domain, Datacenter: o.datacenter}).Validate(); err != nil {
-		return usererr.Usagef("%v", err)
+		return usererr.Usagef("%w", err)
 	}
 	anySource, ok := map[string]*bool{"": nil, "hosts": new(false), "any": new(true)}[o.vxlanFrom]
 	if !ok {

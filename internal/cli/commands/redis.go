@@ -73,7 +73,7 @@ func (a *app) copyRedisCommand() *cobra.Command {
 func (a *app) redisEndpoint(name, url string, side redisSide) (rediscopy.Endpoint, error) {
 	e, err := rediscopy.ParseURL(url)
 	if err != nil {
-		return e, usererr.Usagef("%s: %v", name, err)
+		return e, usererr.Usagef("%s: %w", name, err)
 	}
 	e.Timeout, e.Dial = a.timeout, a.sys.Dial
 	flag := "--" + strings.ToLower(name)
@@ -83,14 +83,14 @@ func (a *app) redisEndpoint(name, url string, side redisSide) (rediscopy.Endpoin
 			err = errors.New("the file is empty")
 		}
 		if err != nil {
-			return e, usererr.Usagef("%s-password-file: %v", flag, err)
+			return e, usererr.Usagef("%s-password-file: %w", flag, err)
 		}
 	}
 	if side.caFile != "" {
 		text, err := textfile.ReadFile(side.caFile)
 		switch e.Roots = x509.NewCertPool(); {
 		case err != nil:
-			return e, usererr.Usagef("%s-ca-file: %v", flag, err)
+			return e, usererr.Usagef("%s-ca-file: %w", flag, err)
 		case !e.Roots.AppendCertsFromPEM(text):
 			return e, usererr.Usagef("%s-ca-file: the file has no PEM certificate", flag)
 		case !e.TLS:

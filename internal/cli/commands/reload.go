@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/advice"
 	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -58,7 +59,7 @@ func (a *app) reloadCommand() *cobra.Command {
 			if pid > 0 && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrDenied)) {
 				settings.ScriptChecks = true // a flag or a variable may have enabled them
 				if err := settings.CheckServiceFiles(); err != nil {
-					return fmt.Errorf("not reloaded; the settings are unchanged: %v", err)
+					return fmt.Errorf("not reloaded; the settings are unchanged: %s", advice.Line(err, advice.Invocation{})) // not %w: this is no usage error
 				}
 				return a.reloadBySignal(pid, err)
 			}

@@ -162,7 +162,7 @@ func (a *app) readAccessToken() error {
 	if errors.Is(err, fs.ErrNotExist) && looksLikeSecret(a.tokenFile) {
 		return usererr.Usagef("--token-file: no such file; it takes the path of a file with the token. To pass an access token itself, set %s", accessTokenEnv)
 	} else if err != nil {
-		return usererr.Usagef("--token-file %s: %v", a.tokenFile, err)
+		return usererr.Usagef("--token-file %s: %w", a.tokenFile, err)
 	}
 	if a.accessToken = strings.TrimSpace(string(text)); a.accessToken == "" {
 		return usererr.Usagef("--token-file %s: the file is empty; it should contain an access token (mkvt_...)", a.tokenFile)
@@ -180,7 +180,7 @@ func looksLikeSecret(arg string) bool {
 func readCAFile(path string) (*x509.CertPool, error) {
 	text, err := textfile.ReadFile(path)
 	if err != nil {
-		return nil, usererr.Usagef("--ca-file: %v", err)
+		return nil, usererr.Usagef("--ca-file: %w", err)
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {

@@ -172,7 +172,7 @@ func secretFileError(err error) error {
 	if path := (*fs.PathError)(nil); errors.As(err, &path) {
 		err = path.Err
 	}
-	return usererr.Usagef("--secret-file: %v; pass the path of a file that contains only the secret, or - for stdin", err)
+	return usererr.Advised(usererr.Usagef("--secret-file: %w; pass the path of a file that contains only the secret, or - for stdin", err))
 }
 
 func (a *app) listClients(ctx context.Context, c administrator) error {
@@ -304,7 +304,7 @@ func (a *app) requireClient(ctx context.Context, c administrator, name string) e
 		return err
 	}
 	if found.Name == "" {
-		return &usererr.Error{Text: fmt.Sprintf("client %s does not exist; 'meshkv token %[1]s --read KEYSPACE' creates it", display.Printable(name)), Cause: client.ErrNotFound}
+		return usererr.Advised(&usererr.Error{Text: fmt.Sprintf("client %s does not exist; 'meshkv token %[1]s --read KEYSPACE' creates it", display.Printable(name)), Cause: client.ErrNotFound})
 	}
 	return nil
 }

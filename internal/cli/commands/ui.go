@@ -151,7 +151,7 @@ func tokenTLSConfig(accessToken string, rootCAs *x509.CertPool) (*tls.Config, er
 	}
 	token, err := trust.ParseAccessToken(accessToken)
 	if err != nil {
-		return nil, usererr.Usagef("the access token: %v", err)
+		return nil, usererr.WithFix(usererr.Usagef("the access token: %w", err), usererr.CopyAccessToken)
 	}
 	return token.Dial(time.Now, "http/1.1")
 }

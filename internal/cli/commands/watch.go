@@ -60,10 +60,10 @@ func (a *app) watchCommand() *cobra.Command {
 				return usererr.Usagef("--exact requires --from")
 			}
 			if o.Only, err = client.ParseEventSet(only); err != nil {
-				return usererr.Usagef("--only: %v", err)
+				return usererr.Usagef("--only: %w", err)
 			}
 			if o.Types, err = client.ParseTypes(types); err != nil {
-				return usererr.Usagef("--types: %v", err)
+				return usererr.Usagef("--types: %w", err)
 			}
 			if len(args) > 1 {
 				return a.runOnChanges(cmd.Context(), keyspace, prefix, o, args[1:])
@@ -138,7 +138,7 @@ func (a *app) watch(ctx context.Context, keyspace, prefix string, o *client.Watc
 // runOnChanges runs the command argv after each burst of changes, until ctx is done.
 func (a *app) runOnChanges(ctx context.Context, keyspace, prefix string, o client.WatchOptions, argv []string) error {
 	if _, err := exec.LookPath(argv[0]); err != nil {
-		return usererr.Usagef("%s: command not found, or not executable", argv[0])
+		return errNoCommand(argv[0])
 	}
 	a.signals.handleHangup()
 	stderr := a.stderr // the command writes to it directly

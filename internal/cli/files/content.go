@@ -36,7 +36,7 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 		if id == "" {
 			text = fmt.Sprintf("no host is known to have run an earlier push of %s; pass --to with a push from 'meshkv files history %[1]s'", s.addr)
 		}
-		return nil, p, &usererr.Error{Text: text, Cause: client.ErrNotFound}
+		return nil, p, usererr.Advised(&usererr.Error{Text: text, Cause: client.ErrNotFound})
 	}
 	var c *Content
 	index, err := s.fetchIndex(ctx, make(plan.Chunks), p)

@@ -21,7 +21,7 @@ func (s *syncer) outcome() (over bool, _ error) {
 	case s.problems[readActivity] != "" || state.Switching:
 		return true, errors.New(s.warning())
 	case !pushed:
-		return true, &usererr.Error{Text: fmt.Sprintf("%s has no complete push; check its name, or run 'meshkv files push DIR %[1]s'", s.Source), Cause: client.ErrNotFound}
+		return true, usererr.Advised(&usererr.Error{Text: fmt.Sprintf("%s has no complete push; check its name, or run 'meshkv files push DIR %[1]s'", s.Source), Cause: client.ErrNotFound})
 	case b.failed:
 		return true, fmt.Errorf("push %s failed, and the live push is %s: %s", current.ID, cmp.Or(state.Live.ID, "none"), b.reason)
 	case state.Live.ID != current.ID:

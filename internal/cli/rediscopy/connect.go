@@ -12,9 +12,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/gomodule/redigo/redis"
+
+	"github.com/meshkv/meshkv/internal/base/oserr"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
 // An Endpoint is a database at one side of a copy.
@@ -53,12 +57,23 @@ func ParseURL(text string) (Endpoint, error) {
 
 // A database is a pool of connections to an endpoint. It is safe for concurrent use.
 type database struct {
-	role string // "source" or "destination", for errors
+	role role
 	pool *redis.Pool
 }
 
-func open(role string, e Endpoint) database {
-	return database{role, &redis.Pool{MaxIdle: workers, DialContext: func(ctx context.Context) (redis.Conn, error) {
+// A role describes one side of a copy in errors.
+type role struct {
+	name       string
+	refusedFix string // the advice if the server refuses the connection
+}
+
+var (
+	sourceRole      = role{"source", "check the host and port of FROM, and that the server is running"}
+	destinationRole = role{"destination", "check the host and port of TO; an agent needs --redis"}
+)
+
+func open(r role, e Endpoint) database {
+	return database{r, &redis.Pool{MaxIdle: workers, DialContext: func(ctx context.Context) (redis.Conn, error) {
 		if e.Timeout > 0 {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, e.Timeout)
@@ -77,8 +92,11 @@ func (d database) do(ctx context.Context, command string, args ...any) (reply an
 		defer conn.Close()
 		reply, err = redis.DoContext(conn, ctx, command, args...)
 	}
+	if oserr.Is(err, syscall.ECONNREFUSED) {
+		err = usererr.WithFix(err, d.role.refusedFix)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", d.role, err)
+		return nil, fmt.Errorf("%s: %w", d.role.name, err)
 	}
 	return reply, nil
 }

@@ -57,7 +57,7 @@ type copier struct {
 // keys that exist at the destination, and keeps all others. The copy is not a snapshot.
 // If Copy returns an error, the result counts the keys up to that point.
 func Copy(ctx context.Context, from, to Endpoint, o Options) (Result, error) {
-	c := &copier{from: open("source", from), to: open("destination", to), opts: o, result: Result{DryRun: o.DryRun}}
+	c := &copier{from: open(sourceRole, from), to: open(destinationRole, to), opts: o, result: Result{DryRun: o.DryRun}}
 	defer c.from.pool.Close()
 	defer c.to.pool.Close()
 	if err := c.inspect(ctx, from.DB, to.DB); err != nil {

@@ -81,7 +81,7 @@ func (e *importFile) close() { e.f.Close() }
 func (t *Client) openImport(in bulk.Input, o *ImportOptions) (*importFile, error) {
 	syntax := kvfile.Options{Format: kvfile.Format(o.Format), Columns: o.Columns, Delimiter: o.Delimiter}
 	if err := syntax.Check(); err != nil {
-		return nil, usererr.Usagef("%v", err)
+		return nil, usererr.Usagef("%w", err)
 	}
 	f, err := in.Open()
 	if err != nil {

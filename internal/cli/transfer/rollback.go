@@ -45,7 +45,7 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	case m.Strong != nil:
 		return fmt.Errorf("%w: %s is strong, and cannot be rolled back to a file; use --to with a time, or 'meshkv import', which restores the keys in the file", client.ErrNeedsEventual, name)
 	case m.Absent:
-		return fmt.Errorf("keyspace %s: %w; 'meshkv import' creates it", name, client.ErrNotFound)
+		return usererr.Advised(fmt.Errorf("keyspace %s: %w; 'meshkv import' creates it", name, client.ErrNotFound))
 	case !m.Settings.Frozen && !m.DryRun:
 		return fmt.Errorf("%w: %s is not frozen; run 'meshkv keyspace freeze %s' first, so that no writes interfere with the rollback", client.ErrConflict, name, name)
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/containernet/vxlan"
 )
 
@@ -125,7 +126,7 @@ func (d *Device) Listen(private Key, port int) error {
 		return err
 	}
 	if err := d.configure(wgtypes.Config{PrivateKey: new(wgtypes.Key(private)), ListenPort: &port}); err != nil {
-		return fmt.Errorf("listen on UDP port %d: %w; if another program uses it, choose another with 'meshkv net init --wireguard-port'", port, err)
+		return usererr.Advised(fmt.Errorf("listen on UDP port %d: %w; if another program uses it, choose another with 'meshkv net init --wireguard-port'", port, err))
 	}
 	return nil
 }

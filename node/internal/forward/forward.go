@@ -248,7 +248,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		if err = peerErr; !noQuorum {
 			// The peer's error usually repeats that a node is not reachable.
 			text := peerErr.Error()
-			if cause, ok := oldmessage.Message(client.ErrUnavailable.Error() + ": ").After(peerErr); ok {
+			if cause, ok := (oldmessage.NotReachable + ": ").After(peerErr); ok {
 				text = cause
 			}
 			err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -28,7 +29,7 @@ func Check(c *client.Call) error {
 		}
 	}
 	if err := c.Check(client.ModeEventual); err != nil {
-		return fmt.Errorf("%w; there is no strong keyspace %s: create it with mode strong", err, c.Keyspace)
+		return fmt.Errorf("%w; there is no strong keyspace %s: %s", err, c.Keyspace, oldmessage.CreateStrong)
 	}
 	if c.Delete != nil {
 		if err := c.Delete.Acks.Check(); err != nil {

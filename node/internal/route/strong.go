@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/internal/model/op"
@@ -92,7 +93,7 @@ func (r *Router) callStrong(ctx context.Context, c *client.Call, fromPeer bool) 
 		if r.cfg.Strong.IsEventual(name) {
 			return client.Reply{}, fmt.Errorf("%w: %s is eventual: transactions, sessions, locks and elections need a keyspace that was created with mode strong", client.ErrNeedsStrong, name)
 		}
-		return client.Reply{}, r.ConfirmMissing(ctx, name, fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name)))
+		return client.Reply{}, r.ConfirmMissing(ctx, name, fmt.Errorf("%w: %s", r.cfg.Replicas.MissingError(name), oldmessage.CreateStrong))
 	}
 	t := target{router: r, name: name, fromPeer: fromPeer, strong: true}
 	if fromPeer {
@@ -168,7 +169,7 @@ func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
 	}
 	// An existing eventual keyspace accepts the write, because "meshkv del --prefix" relies on that.
 	if c.Changes() && !holdings.IsSystem(name) && !r.cfg.Replicas.Discover(name) && !s.IsStrong(name) {
-		return r.ConfirmMissing(ctx, name, fmt.Errorf("%w: create it with mode strong", r.cfg.Replicas.MissingError(name)))
+		return r.ConfirmMissing(ctx, name, fmt.Errorf("%w: %s", r.cfg.Replicas.MissingError(name), oldmessage.CreateStrong))
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/textfile"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/report"
 	"github.com/meshkv/meshkv/trust"
@@ -122,9 +123,9 @@ func identityError(dir string, err error) error {
 	case errors.Is(statErr, syscall.ENOTDIR):
 		return setting.Errorf("%w: a parent of %s is a file: choose a directory (%s)", report.ErrDataDir, dir, setting.DataDir)
 	case errors.Is(err, fs.ErrPermission): // the identity is probably intact, so it must stay
-		return setting.Errorf("%w: cannot load the identity of the node: %w; give this user access, or choose another %s", report.ErrDataDir, err, setting.DataDir)
+		return usererr.Advised(setting.Errorf("%w: cannot load the identity of the node: %w; give this user access, or choose another %s", report.ErrDataDir, err, setting.DataDir))
 	}
-	return setting.Errorf("%w: cannot load the identity of the node: %w; choose another %s, or move its directory 'security' aside and join again", report.ErrDataDir, err, setting.DataDir)
+	return usererr.Advised(setting.Errorf("%w: cannot load the identity of the node: %w; choose another %s, or move its directory 'security' aside and join again", report.ErrDataDir, err, setting.DataDir))
 }
 
 // tokenSupersedesStored reports whether the join token is for another cluster than the stored

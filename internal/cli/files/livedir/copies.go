@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -41,7 +42,7 @@ func storeLocation(dir, stateDir string) (string, error) {
 		return "", err
 	}
 	if _, inside := pathInside(resolved, location); inside {
-		return "", fmt.Errorf("the state directory %s is inside the synced one; choose another with --copy-state", stateDir)
+		return "", usererr.Advised(fmt.Errorf("the state directory %s is inside the synced one; choose another with --copy-state", stateDir))
 	}
 	return location, nil
 }
@@ -53,7 +54,7 @@ func openCopies(dir *os.Root, source string, o *Options) (*copies, error) {
 	}
 	root, err := openPrivate(location)
 	if err != nil {
-		return nil, fmt.Errorf("open the state directory: %w; choose another with --copy-state", err)
+		return nil, usererr.Advised(fmt.Errorf("open the state directory: %w; choose another with --copy-state", err))
 	}
 	c := &copies{store: &store{dir: dir, root: root, location: location, perm: 0o700, opts: o}, ledger: newLedger()}
 	if err := c.load(source); err != nil {
@@ -99,7 +100,7 @@ func (c *copies) load(source string) (err error) {
 	case c.ledger.Format != ledgerFormat:
 		return fmt.Errorf("%s has format %d, but this version of meshkv reads format %d; upgrade meshkv", c.location, c.ledger.Format, ledgerFormat)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("%w; move %s away to adopt the directory again", err, c.location)
+		return usererr.Advised(fmt.Errorf("%w; move %s away to adopt the directory again", err, c.location))
 	}
 	return nil
 }

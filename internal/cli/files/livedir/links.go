@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -224,7 +225,7 @@ func (l *links) repair() (missing []string, err error) {
 	}
 	for _, name := range missing {
 		if _, err := l.dir.Stat(name); err != nil {
-			return nil, fmt.Errorf("%w; push again to restore the file", err)
+			return nil, usererr.Advised(fmt.Errorf("%w; push again to restore the file", err))
 		}
 	}
 	return missing, nil
