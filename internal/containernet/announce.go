@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -48,7 +49,7 @@ func (d *daemon) refresh() (v view, ok bool) {
 	before := d.roster.Hosts
 	rejected := d.roster.update(self, v.records)
 	for name, err := range rejected {
-		if old := d.rejected[name]; err == errNoKey || old != nil && old.Error() == err.Error() {
+		if err == errNoKey || oldmessage.SameText(d.rejected[name], err) {
 			continue
 		}
 		d.Logger.Warn("rejected the record of a host", "peer", name, "err", err)

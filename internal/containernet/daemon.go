@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/containernet/wireguard"
 )
@@ -124,7 +124,7 @@ type daemon struct {
 	mu       sync.Mutex // protects the fields below
 	state    State
 	admitted []Host                 // by the roster's last update; never modified
-	problems map[string]string      // the current error of each failing task
+	problems map[string]error       // the current error of each failing task
 	names    NetworkNames           // nil until the runtime has answered; never modified
 	links    []int                  // as in wireguard.Plan; nil until they are known
 	paths    map[int]int            // as in wireguard.Plan; never modified
@@ -143,7 +143,7 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	defer unlock()
-	d := &daemon{Options: o, problems: map[string]string{}, reconnectFailed: map[string]bool{}, unknownLogged: map[StoppedContainer]bool{}, create: make(chan chan error)}
+	d := &daemon{Options: o, problems: map[string]error{}, reconnectFailed: map[string]bool{}, unknownLogged: map[StoppedContainer]bool{}, create: make(chan chan error)}
 	for _, wake := range []*chan struct{}{
 		&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving, &d.binding, &d.isolation, &d.networks, &d.containerRoutes,
 		&d.kernelEvents, &d.repairRules, &d.repairTunnel,
@@ -375,7 +375,11 @@ func (d *daemon) self() Host {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	h := d.state.Host
-	h.Problems, h.admitted = slices.Sorted(maps.Values(d.problems)), d.admitted
+	h.Problems, h.admitted = nil, d.admitted
+	for _, err := range d.problems {
+		h.Problems = append(h.Problems, err.Error())
+	}
+	slices.Sort(h.Problems)
 	h.Names = d.currentNames()
 	if h.WireGuard != nil {
 		h.WireGuard = &WireGuardInfo{Key: h.WireGuard.Key, Port: h.WireGuard.Port, Links: d.links}
@@ -392,13 +396,14 @@ func (d *daemon) report(ctx context.Context, task string, err error) {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return
 	}
-	var text string
+	var failure error
 	if err != nil {
-		text = fmt.Sprintf("%s: %.*s", task, maxProblemLength, err.Error())
+		failure = fmt.Errorf("%s: %.*s", task, maxProblemLength, err.Error())
 	}
 	d.mu.Lock()
-	changed := d.problems[task] != text
-	if d.problems[task] = text; err == nil {
+	changed := !oldmessage.SameText(d.problems[task], failure)
+	d.problems[task] = failure
+	if err == nil {
 		delete(d.problems, task)
 	}
 	d.mu.Unlock()

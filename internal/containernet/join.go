@@ -12,6 +12,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/backoff"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -179,7 +180,7 @@ func allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefi
 // whenever the error changes.
 func retry(ctx context.Context, o Options, msg string, attempt func(context.Context) error) error {
 	var delay time.Duration
-	var logged string
+	var logged error
 	for races := 0; ; {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		err := attempt(limited)
@@ -192,8 +193,8 @@ func retry(ctx context.Context, o Options, msg string, attempt func(context.Cont
 			continue
 		case !temporary(err):
 			return err
-		case err.Error() != logged:
-			logged = err.Error()
+		case !oldmessage.SameText(logged, err):
+			logged = err
 			o.Logger.Info(msg, "err", err)
 		}
 		delay = backoff.Next(delay, 20*time.Millisecond, repairInterval)

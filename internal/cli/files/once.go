@@ -18,7 +18,7 @@ func (s *syncer) outcome() (over bool, _ error) {
 	switch {
 	case !s.informed:
 		return false, unavailablef("the node is down or not in sync with its cluster, so the files may be outdated: %s", cmp.Or(s.warning(), "see 'meshkv status'"))
-	case s.problems[readActivity] != "" || state.Switching:
+	case s.problems[readActivity] != nil || state.Switching:
 		return true, errors.New(s.warning())
 	case !pushed:
 		return true, usererr.Advised(&usererr.Error{Text: fmt.Sprintf("%s has no complete push; check its name, or run 'meshkv files push DIR %[1]s'", s.Source), Cause: client.ErrNotFound})

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -72,7 +73,7 @@ func (s *syncer) warning() string {
 	}
 	for _, activity := range slices.Sorted(maps.Keys(s.problems)) {
 		if activity != reportActivity { // a report that arrives disproves it
-			all = append(all, "cannot "+activity+": "+s.problems[activity])
+			all = append(all, "cannot "+activity+": "+s.problems[activity].Error())
 		}
 	}
 	all = append(all, s.discarded, s.Warning)
@@ -92,8 +93,8 @@ func (s *syncer) note(activity string, err error) {
 	switch {
 	case err == nil:
 		delete(s.problems, activity)
-	case s.problems[activity] != err.Error() && !errors.Is(err, context.Canceled):
-		s.problems[activity] = err.Error()
+	case !oldmessage.SameText(s.problems[activity], err) && !errors.Is(err, context.Canceled):
+		s.problems[activity] = err
 		s.Logger.Warn("sync has a problem and keeps trying", "activity", activity, "err", err)
 	}
 }

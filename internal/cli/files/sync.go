@@ -63,13 +63,13 @@ type syncer struct {
 	health       healthWatch
 	modified     []string // the files that differed from the live push when they were last hashed
 	repairAt     time.Time
-	reloadErr    error             // of files that stay regardless, as after a revert or a repair
-	repairReload retryTimer        // delays the reloads of consecutive repairs
-	modeErr      error             // of the last saveMode
-	unchecked    string            // the last push that went live despite its check
-	discarded    string            // describes the last edit that was discarded, until the next push
-	spared       []string          // the erased paths that have got an original back, until the next push
-	problems     map[string]string // the last error of each activity, so that it is logged once
+	reloadErr    error            // of files that stay regardless, as after a revert or a repair
+	repairReload retryTimer       // delays the reloads of consecutive repairs
+	modeErr      error            // of the last saveMode
+	unchecked    string           // the last push that went live despite its check
+	discarded    string           // describes the last edit that was discarded, until the next push
+	spared       []string         // the erased paths that have got an original back, until the next push
+	problems     map[string]error // the last error of each activity, so that it is logged once
 
 	applied, rejected int // counts of pushes
 }
@@ -77,7 +77,7 @@ type syncer struct {
 // Sync keeps a directory current until ctx is done. Unless o.Once is set, it returns an error only
 // if it cannot open the directory, and logs and retries everything else.
 func Sync(ctx context.Context, o SyncOptions) (err error) {
-	s := &syncer{SyncOptions: o, changed: make(chan struct{}, 1), health: newHealthWatch(), setbacks: make(map[string]setback), problems: make(map[string]string)}
+	s := &syncer{SyncOptions: o, changed: make(chan struct{}, 1), health: newHealthWatch(), setbacks: make(map[string]setback), problems: make(map[string]error)}
 	s.Disk.OnDiscard = s.noteDiscard
 	if s.dir, err = livedir.Open(o.Dir, o.Source.String(), s.Disk); err != nil {
 		return err

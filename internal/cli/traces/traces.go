@@ -22,6 +22,7 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/node/api"
 )
 
@@ -177,7 +178,7 @@ func (s *sender) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) erro
 	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {
 		e.dropped.Add(int64(len(spans)))
 		if cause = err; len(e.endpoint.Path) > 1 { // hide the URL's path in the error, because it may contain an API key
-			cause = errors.New(strings.ReplaceAll(err.Error(), e.endpoint.EscapedPath(), "/..."))
+			cause = errors.New(oldmessage.Redact(err, e.endpoint.EscapedPath(), "/..."))
 		}
 	}
 	if e.dropped.Load() > 0 && time.Since(s.warned) >= warnInterval {

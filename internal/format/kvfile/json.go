@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // A jsonScanner streams JSON values together with their line numbers.
@@ -76,7 +78,7 @@ func (s *jsonScanner) explain(err error) error {
 	rest, _ := io.ReadAll(s.Buffered()) // cannot fail: it reads from memory
 	offset := s.InputOffset() + int64(len(rest)-len(bytes.TrimLeft(rest, " \t\r\n")))
 	var again *json.SyntaxError
-	if errors.As(json.Unmarshal(rest, new(json.RawMessage)), &again) && (truncated || again.Error() == syntax.Error()) {
+	if errors.As(json.Unmarshal(rest, new(json.RawMessage)), &again) && (truncated || oldmessage.SameText(again, syntax)) {
 		offset = s.InputOffset() + again.Offset - 1
 	}
 	switch line := s.lineAt(offset); {
