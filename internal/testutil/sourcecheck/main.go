@@ -1,4 +1,4 @@
-// Sourcecheck applies the rules for new and changed code. "make lint" runs it in the repository root.
+// Sourcecheck applies the rules that go vet does not know. "make lint" runs it in the repository root.
 //
 //	go run ./internal/testutil/sourcecheck [-base COMMIT]
 //
@@ -9,7 +9,8 @@
 //   - product code that calls fsync without package durable, and
 //   - a type that has over 100 methods, and more than it had.
 //
-// Code of the base commit may stay, and may move to another file, as long as it is unchanged.
+// The rule for the text of errors has no exceptions. Other code of the base commit may stay, and
+// may move to another file, as long as it is unchanged.
 package main
 
 import (

@@ -20,6 +20,12 @@ const maxMethods = 100
 // testCode matches the files that are not part of the product.
 var testCode = regexp.MustCompile(`_test\.go$|^(\.ci|bench|compat|jepsen|internal/testutil)/`)
 
+// errorTextFile is the only file of the product that may search or edit the text of an error.
+const errorTextFile = "internal/base/oldmessage/oldmessage.go"
+
+// errorTextAdvice identifies the rule that also applies to the code of the base commit.
+const errorTextAdvice = "rewording the error would change this code's behavior; use errors.Is or errors.AsType, or package oldmessage"
+
 // A violation is code that breaks a rule. It does not include the position, so that it
 // stays the same when the code moves.
 type violation struct {
@@ -62,10 +68,10 @@ func (s *survey) add(name string, r io.Reader) error {
 	if path.Dir(name) != "internal/base/durable" {
 		record("the test bed's disk would miss this fsync; use durable.SyncFile", directSyncs(file))
 	}
+	if name != errorTextFile {
+		record(errorTextAdvice, errorTextUses(file))
+	}
 	for _, decl := range file.Decls {
-		if path.Dir(name) != "internal/base/oldmessage" {
-			record("rewording the error would change this code's behavior; use errors.Is or errors.AsType, or package oldmessage", errorTextUses(decl))
-		}
 		if f, ok := decl.(*ast.FuncDecl); ok && f.Recv != nil {
 			receiver, _, _ := strings.Cut(types.ExprString(f.Recv.List[0].Type), "[")
 			s.methods[path.Dir(name)+"."+strings.TrimPrefix(receiver, "*")]++
@@ -74,18 +80,23 @@ func (s *survey) add(name string, r io.Reader) error {
 	return nil
 }
 
-// regressions describes each violation that is more frequent in s than in base, and each large type that has grown.
+// regressions describes each use of an error's text, each other violation that is more frequent
+// in s than in base, and each large type that has grown.
 func (s *survey) regressions(base *survey) []string {
 	var reports []string
 	for v, positions := range s.violations {
-		if len(positions) <= len(base.violations[v]) {
+		var exempt []token.Position
+		if v.advice != errorTextAdvice {
+			exempt = base.violations[v]
+		}
+		if len(positions) <= len(exempt) {
 			continue
 		}
 		added := make(map[string]int) // by file
 		for _, p := range positions {
 			added[p.Filename]++
 		}
-		for _, p := range base.violations[v] {
+		for _, p := range exempt {
 			added[p.Filename]--
 		}
 		for _, p := range positions {

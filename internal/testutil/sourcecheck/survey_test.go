@@ -52,6 +52,7 @@ func TestRules(t *testing.T) {
 		{`s := strings.ToLower(err.Error()); _ = s == "x"`, text},
 		{`_ = re.MatchString(err.Error())`, text},
 		{`switch err.Error() {}`, text},
+		{`_ = strings.HasSuffix(display.OneLine(err.Error()), "x")`, text},
 
 		{`files.Sync(ctx)`, ""},
 		{`f.Sync()`, fsync},
@@ -82,5 +83,26 @@ func TestOnlyNewCodeIsReported(t *testing.T) {
 		{"large type grows", methods(150), methods(151), "p.T has 151 methods, but may have 150"},
 	} {
 		t.Run(c.name, func(t *testing.T) { wantReport(t, c.before, c.after, c.want) })
+	}
+}
+
+func TestErrorTextInWholeTree(t *testing.T) {
+	const (
+		search = `func search(n int, s string) bool { return strings.HasSuffix(s, "x") }` + "\n"
+		text   = `func text(err error) string { return err.Error() }` + "\n"
+		direct = `var _ = err.Error() == "x"`
+	)
+	for _, c := range []struct {
+		name  string
+		files tree
+		want  string
+	}{
+		{"old code", tree{"a.go": direct}, "a.go:2"},
+		{"the one file", tree{errorTextFile: direct}, ""},
+		{"beside the one file", tree{"internal/base/oldmessage/more.go": direct}, "more.go:2"},
+		{"passed on", tree{"a.go": search + text + `var _ = search(1, text(err))`}, "a.go:2"},
+		{"other text passed on", tree{"a.go": search + text + `var _ = search(len(text(err)), name)`}, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) { wantReport(t, c.files, c.files, c.want) })
 	}
 }
