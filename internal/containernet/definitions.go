@@ -223,7 +223,7 @@ func NoHostsError(ctx context.Context, c client.Cluster) error {
 	} else if errors.Is(err, ErrNoNetwork) {
 		next = "run 'meshkv net init RANGE' once, and 'meshkv net run' on every host"
 	}
-	return fmt.Errorf("%w, and no other host is: %s", ErrNotJoined, next)
+	return usererr.Advised(fmt.Errorf("%w, and no other host is: %s", ErrNotJoined, next))
 }
 
 // readNamed returns at least one host, and the definitions in the order of their names.

@@ -38,7 +38,6 @@ var errorMap = []struct{ is, as error }{
 	{machine.ErrTooManyWaiters, client.ErrOverloaded},
 	{machine.ErrPoolNotFound, client.ErrNotFound},
 	{machine.ErrPoolInUse, client.ErrConflict},
-	{machine.ErrPoolExhausted, client.ErrPoolExhausted},
 	{machine.ErrRequestForgotten, client.ErrUnknownOutcome},
 	{group.ErrOverloaded, client.ErrOverloaded},
 	{replica.ErrNoLeader, client.ErrNoQuorum},
@@ -52,6 +51,9 @@ var errGone = fmt.Errorf("%w: the keyspace is no longer served here, because thi
 
 // clientError wraps err in the corresponding error of package client, if there is one.
 func clientError(err error) error {
+	if errors.Is(err, machine.ErrPoolExhausted) {
+		return fmt.Errorf("%w%.0w", err, client.ErrPoolExhausted) // the message already has the words of the class
+	}
 	for _, f := range errorMap {
 		if !errors.Is(err, f.is) {
 			continue

@@ -34,7 +34,6 @@ const (
 	SchemaNotJSON Message = "the schema is not valid JSON"
 	NoKeyspace    Message = "not found: no such keyspace"
 	NotReachable  Message = "node not reachable"
-	PoolExhausted Message = "nothing suitable is free: nothing suitable is free in the pool"
 	Deadline      Message = ": context deadline exceeded"
 )
 
@@ -140,7 +139,7 @@ var (
 	cliWords = strings.NewReplacer(
 		": mesh: unknown member", ": unknown member",
 		string(TxnAPIs), "('meshkv txn'), or an eventual keyspace",
-		string(PoolExhausted), "nothing suitable is free in the pool",
+		"nothing suitable is free: nothing suitable is free in the pool", "nothing suitable is free in the pool",
 	)
 )
 

@@ -82,6 +82,7 @@ func TestLine(t *testing.T) {
 		{"node's disk", client.ErrorOf("internal", "sync: There is not enough space on the disk."), "sync: There is not enough space on the disk.; free some space, or choose a path on another disk"},
 		{"node's advice", client.ErrorOf("not_found", "gone; run 'meshkv wait'"), "gone; run 'meshkv wait'"},
 		{"node's strong keyspace", client.ErrorOf("not_found", "no such keyspace s: create it with mode strong"), "no such keyspace s; 'meshkv keyspace create s --mode strong' creates it"},
+		{"old node's pool", client.ErrorOf("exhausted", "nothing suitable is free: nothing suitable is free in the pool"), "nothing suitable is free in the pool"},
 		{"old node's steps", client.ErrorOf("internal", "a: dial tcp 192.0.2.1:1: connect: b: mesh: unknown member"), "a: b: unknown member"},
 	} {
 		if got := Line(c.err, Invocation{Command: "get"}); got != c.want {

@@ -95,7 +95,7 @@ func (c *Config) reloadFile() (done client.Reloaded, err error) {
 	}
 	if err != nil {
 		c.log.Error("not reloaded; the settings are unchanged", "err", err)
-		return done, fmt.Errorf("%w: not reloaded; the settings are unchanged: %w", client.ErrBadRequest, err)
+		return done, fmt.Errorf("%w: not reloaded; the settings are unchanged: %v", client.ErrBadRequest, err) // not %w: the class of a cause would change the error code
 	}
 	s.DataDir = c.current["data-dir"]
 	for _, warning := range exposedSecrets(c.path, &s) {
