@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/base/usererr"
 )
 
 // Reasons why a token is rejected.
@@ -152,7 +151,7 @@ func (a *Authority) mac(body []byte) ([]byte, error) {
 // CheckJoinToken. The error matches ErrToken.
 func ParseJoinToken(text string) (JoinToken, error) {
 	if strings.HasPrefix(text, accessPrefix) {
-		return JoinToken{}, usererr.Advised(accessTokenError{})
+		return JoinToken{}, accessTokenError{}
 	}
 	raw, err := decodeToken(text, serverPrefix, memberPrefix)
 	if err != nil || len(raw) < len(KeyHash{})+macSize {

@@ -22,7 +22,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/trust"
 )
 
 // An Invocation describes the command that has failed.
@@ -102,7 +101,7 @@ func sudo(err error, in Invocation) string {
 	return ""
 }
 
-// forCause returns the advice for an error of the operating system, here or on a node, and for an invalid join token.
+// forCause returns the advice for an error of the operating system, here or on a node.
 func forCause(err error) string {
 	if errors.As(err, new(*usererr.Error)) { // the message does not show the cause
 		return ""
@@ -127,8 +126,6 @@ func forCause(err error) string {
 		return "raise the limit with 'ulimit -n', or with LimitNOFILE under systemd"
 	case oserr.Is(err, syscall.EADDRNOTAVAIL):
 		return "use an address that this machine has"
-	case errors.Is(err, trust.ErrToken):
-		return "copy the whole command that 'meshkv join-token' prints on a server"
 	}
 	return ""
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
-	"github.com/meshkv/meshkv/trust"
 )
 
 // reworded has a cause, but none of its words.
@@ -41,8 +40,7 @@ func TestAdviceDependsOnValues(t *testing.T) {
 		{syscall.EACCES, "give this user access, or choose another path"},
 		{syscall.ENOSPC, "free some space, or choose a path on another disk"},
 		{usererr.Usagef("--file: %w", syscall.EROFS), "choose a path on a writable file system"},
-		{trust.ErrToken, "copy the whole command that 'meshkv join-token' prints on a server"},
-		{usererr.WithFix(trust.ErrToken, "try another"), "try another"},
+		{usererr.WithFix(syscall.ENOENT, "try another"), "try another"},
 		{client.ErrNoKeyspace, listKeyspaces},
 		{unreachable(&net.DNSError{}), "check the host name in --addr or MESHKV_ADDR"},
 		{unreachable(syscall.EHOSTUNREACH), "check the address in --addr or MESHKV_ADDR, and the firewalls on the way"},

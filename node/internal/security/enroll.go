@@ -227,7 +227,7 @@ func explainRejection(err error, name string) error {
 		return fmt.Errorf("%w: %w; give this node a name other than %s, or, if it is that server, use a join token from 'meshkv join-token --server'", ErrNotAdmitted, err, name)
 	case errors.Is(err, trust.ErrTokenExpired), errors.Is(err, trust.ErrTokenVoid), errors.Is(err, trust.ErrTokenForeign), errors.Is(err, trust.ErrToken),
 		errors.Is(err, trust.ErrTokenPredatesRevocation):
-		return usererr.Advised(fmt.Errorf("%w: %w: %s", ErrNotAdmitted, err, tokenAdvice))
+		return fmt.Errorf("%w: %w: %s", ErrNotAdmitted, err, tokenAdvice)
 	}
 	return fmt.Errorf("%w: %w", ErrNotAdmitted, err)
 }

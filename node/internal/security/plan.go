@@ -115,6 +115,14 @@ func NewPlan(ctx context.Context, o Options) (*Plan, error) {
 	return p, p.validate(o)
 }
 
+// withTokenFix attaches advice to an error of [trust.ParseJoinToken].
+func withTokenFix(err error) error {
+	if err != trust.ErrToken { // an error that wraps it has its own advice
+		return err
+	}
+	return usererr.WithFix(err, "copy the whole command that 'meshkv join-token' prints on a server")
+}
+
 // identityError explains why the node's identity could not be loaded from dir.
 func identityError(dir string, err error) error {
 	switch info, statErr := os.Stat(dir); {
@@ -191,7 +199,7 @@ func (p *Plan) parseJoin(addrs []string) error {
 			}
 			if strings.HasPrefix(addr, "mkvt_") { // as a seed, the secret would be logged
 				_, err := trust.ParseJoinToken(addr)
-				return fmt.Errorf("%w: join: %w", report.ErrConfig, err)
+				return fmt.Errorf("%w: join: %w", report.ErrConfig, withTokenFix(err))
 			}
 			if p.hasToken() { // TOKEN@HOST,HOST was split at the comma
 				p.tokenHosts = append(p.tokenHosts, peers.WithPort(addr, peers.MeshPort))
@@ -202,7 +210,7 @@ func (p *Plan) parseJoin(addrs []string) error {
 		}
 		token, err := trust.ParseJoinToken(text)
 		if err != nil {
-			return fmt.Errorf("%w: join TOKEN@HOST: %w", report.ErrConfig, err)
+			return fmt.Errorf("%w: join TOKEN@HOST: %w", report.ErrConfig, withTokenFix(err))
 		}
 		if host == "" {
 			return fmt.Errorf("%w: join TOKEN@HOST: the address of a node is missing after the @", report.ErrConfig)
