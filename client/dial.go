@@ -227,7 +227,8 @@ var errNotTried = fmt.Errorf("%w: the client is still connecting, and no node ha
 func (c *Client) keepConnected(ctx context.Context, cur *conn) {
 	for cur != nil {
 		start := time.Now()
-		if cn := cur; len(c.addrs) > 1 {
+		if len(c.addrs) > 1 {
+			cn := cur
 			c.wg.Go(func() { c.searchOnOutages(cn) })
 		}
 		select {

@@ -1,7 +1,6 @@
 package keyspace
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -40,43 +39,6 @@ func (k *Keyspace) moveQuota(now time.Time, to crdt.Inc) (counters int) {
 		counters++
 	}
 	return counters
-}
-
-// HasBoundedCounters reports whether the keyspace contains a bounded counter.
-func (k *Keyspace) HasBoundedCounters() bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.bounded.Len() > 0
-}
-
-// InheritQuota takes over the quota of earlier incarnations of this node, under the conditions of
-// [crdt.Draft.BoundedInherit]. A peer's transfer to one of them can arrive at any time, so call it
-// periodically, with the same incarnations. Each later call checks only the counters that peers have changed.
-func (k *Keyspace) InheritQuota(now time.Time, earlier []crdt.Inc) {
-	k.drive(now, func() {
-		due := cmp.Or(k.inheritable, &k.bounded)
-		if k.inheritable != nil && due.Len() == 0 {
-			return
-		}
-		k.inheritable = new(shrink.Map[string, struct{}])
-		for _, key := range slices.Sorted(shrink.Keys(due)) {
-			for _, from := range earlier {
-				k.inherit(now, key, from)
-			}
-		}
-	})
-}
-
-// inherit takes over the quota of one incarnation in one counter. The caller must hold k.mu.
-func (k *Keyspace) inherit(now time.Time, key string, from crdt.Inc) {
-	n := crdt.BoundedRights(k.index.Ascend(key, ""), from)
-	if n == 0 {
-		return
-	}
-	_, _, err := k.rep.Update(now, k.env.Clock.Now(now), k.lifetimes.visible, func(d *crdt.Draft) error { return d.BoundedInherit(key, from, n) })
-	if err != nil {
-		k.env.Logger.Warn("cannot take over the bounded counter quota that this node had before its restart", "keyspace", k.name, "rights", n, "err", err)
-	}
 }
 
 // trackBounded updates the set of keys that hold bounded counters.

@@ -103,18 +103,19 @@ type Config struct {
 
 // A Host runs the replicas of one server. It is safe for concurrent use.
 type Host struct {
-	cfg      Config
-	log      *slog.Logger
-	identity *identity
-	engine   logstore.Engine
-	mux      *streams.Mux
-	rpc      *streams.Layer // carries the RPC connections of the client and server fields
-	client   *calls.Client
-	server   *calls.Server
-	beats    *heartbeat.Coalescer
-	rafts    *raftnet.Net
-	contacts contacts
-	healer   *healer // nil without Config.Fleet
+	cfg         Config
+	log         *slog.Logger
+	identity    *identity
+	engine      logstore.Engine
+	mux         *streams.Mux
+	rpc         *streams.Layer // carries the RPC connections of the client and server fields
+	client      *calls.Client
+	server      *calls.Server
+	beats       *heartbeat.Coalescer
+	rafts       *raftnet.Net
+	contacts    contacts
+	lostCommits lostCommits
+	healer      *healer // nil without Config.Fleet
 
 	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
@@ -131,17 +132,16 @@ type Host struct {
 	failOnce  sync.Once
 	memory    uint64 // bytes available to this process
 
-	mu          sync.Mutex // protects the fields below
-	entries     map[string]Entry
-	running     map[string]*localGroup      // by group ID
-	groups      map[string]string           // group ID of each entry that is not removed, because every call needs it
-	serving     map[string]*replica.Replica // keyspace replicas, by group ID (placement.Keyspace.Group)
-	stopped     map[string]bool             // groups whose replica has halted and must not be reopened
-	lostCommits map[string]error            // by keyspace or shared log: the warning that committed entries were overwritten
-	damaged     map[string]error            // by group ID: why a halted replica could not be opened
-	failed      bool                        // the last pass of reconcileLoop had an error
-	changed     chan struct{}               // closed and replaced when entries, running or failed change
-	closed      bool
+	mu      sync.Mutex // protects the fields below
+	entries map[string]Entry
+	running map[string]*localGroup      // by group ID
+	groups  map[string]string           // group ID of each entry that is not removed, because every call needs it
+	serving map[string]*replica.Replica // keyspace replicas, by group ID (placement.Keyspace.Group)
+	stopped map[string]bool             // groups whose replica has halted and must not be reopened
+	damaged map[string]error            // by group ID: why a halted replica could not be opened
+	failed  bool                        // the last pass of reconcileLoop had an error
+	changed chan struct{}               // closed and replaced when entries, running or failed change
+	closed  bool
 	// comparisons holds the latest comparison that this server coordinated, by
 	// keyspace.
 	comparisons map[string]Comparison
@@ -171,7 +171,6 @@ func Open(c Config) (_ *Host, err error) {
 		entries: make(map[string]Entry), groups: make(map[string]string),
 		running: make(map[string]*localGroup), serving: make(map[string]*replica.Replica), stopped: make(map[string]bool), reporting: make(map[string]bool), changed: make(chan struct{}),
 		comparisons: make(map[string]Comparison),
-		lostCommits: make(map[string]error),
 		damaged:     make(map[string]error),
 		removals:    removals{asking: make(map[string]bool), confirmed: make(map[string]uint64)},
 	}

@@ -1,7 +1,6 @@
 package host
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -226,32 +225,7 @@ func (h *Host) Faults() (faults []error) {
 	for _, name := range slices.Sorted(maps.Keys(h.damaged)) {
 		faults = append(faults, h.damaged[name])
 	}
-	for _, name := range slices.Sorted(maps.Keys(h.lostCommits)) {
-		faults = append(faults, h.lostCommits[name])
-	}
-	return faults
-}
-
-// noteLostCommits reports, until the server restarts, that a leader has overwritten committed
-// entries of the keyspace or shared log with the given name.
-func (h *Host) noteLostCommits(name string) {
-	var keyspaces []string
-	for _, e := range h.sortedEntries() {
-		if k := &e.Keyspace; k.Log == name && !k.Removed {
-			keyspaces = append(keyspaces, k.Name)
-		}
-	}
-	p := problem.Problem{
-		Code:    problem.WritesLost,
-		Subject: name,
-		Cause: fmt.Sprintf("acknowledged writes to %s were lost at %s, and revisions and fencing tokens may repeat, because a server was started from an old copy of its disk",
-			cmp.Or(strings.Join(keyspaces, " or "), name), h.now().UTC().Format(time.RFC3339)),
-		Fix: "repeat the writes since that copy was made, and restart this agent to clear the warning; replace a server with an empty disk, never with a copy",
-	}
-	h.log.Error(p.Cause)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.lostCommits[name] = &problem.Error{Problem: p}
+	return append(faults, h.lostCommits.faults()...)
 }
 
 // DiskStalled reports whether a write to a Raft log has been pending for

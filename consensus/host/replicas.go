@@ -268,7 +268,9 @@ func (h *Host) open(e Entry, duty placement.Duty) error {
 		ID: id, Dir: h.groupDir(store), Log: log, Transport: member, Heartbeats: line, Logger: h.log.With("group", name),
 		SnapshotThreshold: snapshotThreshold, TrailingLogs: trailingLogs,
 		Failed: h.fail, Reopen: func() { h.work.Go(func() { h.reopen(name) }) },
-		LostCommits: func() { h.work.Go(func() { h.noteLostCommits(e.Keyspace.Name) }) },
+		LostCommits: func() {
+			h.work.Go(func() { h.log.Error(h.lostCommits.add(e.Keyspace.Name, h.sortedEntries(), h.now()).Cause) })
+		},
 	}
 	if duty == placement.Begin && !h.identity.hasLeft(name) {
 		for _, r := range e.Keyspace.Initial {

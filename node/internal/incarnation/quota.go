@@ -29,7 +29,8 @@ const maxStopped = 16
 // RecordCleanStop lets the node's next run inherit the quota of this one. The caller must have
 // closed the store.
 func (m *Manager) RecordCleanStop() {
-	if !m.ownsDataDir() || !slices.ContainsFunc(m.cfg.Replicas.Keyspaces(), (*keyspace.Keyspace).HasBoundedCounters) {
+	hasCounters := func(ks *keyspace.Keyspace) bool { return keyspace.QuotaHeir{Keyspace: ks}.HasCounters() }
+	if !m.ownsDataDir() || !slices.ContainsFunc(m.cfg.Replicas.Keyspaces(), hasCounters) {
 		return
 	}
 	var stopped []crdt.Inc
@@ -88,7 +89,7 @@ func (m *Manager) InheritQuota() {
 	}
 	for _, r := range m.cfg.Replicas.All() {
 		if r.State() == knowledge.Synced && r.Complete() && !r.Leaving() && !holdings.IsSystem(r.ID.Name) {
-			r.Keyspace.InheritQuota(m.cfg.Now(), *stopped)
+			keyspace.QuotaHeir{Keyspace: r.Keyspace}.Inherit(m.cfg.Now(), *stopped)
 		}
 	}
 }
