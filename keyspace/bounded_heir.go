@@ -20,6 +20,14 @@ func (h QuotaHeir) HasCounters() bool {
 	return k.bounded.Len() > 0
 }
 
+// Due reports whether there is a counter that Inherit has yet to check.
+func (h QuotaHeir) Due() bool {
+	k := h.Keyspace
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return cmp.Or(k.inheritable, &k.bounded).Len() > 0
+}
+
 // Inherit takes over the quota of the earlier incarnations, under the conditions of
 // [crdt.Draft.BoundedInherit]. A peer's transfer to one of them can arrive at any time, so call it
 // periodically, with the same incarnations. Each later call checks only the counters that peers have changed.
@@ -27,9 +35,6 @@ func (h QuotaHeir) Inherit(now time.Time, earlier []crdt.Inc) {
 	k := h.Keyspace
 	k.drive(now, func() {
 		due := cmp.Or(k.inheritable, &k.bounded)
-		if k.inheritable != nil && due.Len() == 0 {
-			return
-		}
 		k.inheritable = new(shrink.Map[string, struct{}])
 		for _, key := range slices.Sorted(shrink.Keys(due)) {
 			for _, from := range earlier {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
 )
 
 // createBounded creates a counter with the bound 0, and gives each node a quota of 10.
@@ -59,7 +60,7 @@ func TestQuotaSurvivesRestartOfAllNodes(t *testing.T) {
 					}
 					nodetest.AwaitReady(t, nodes...)
 					if size > 1 {
-						nodetest.Settle(5 * time.Second)
+						nodetest.Settle(15 * time.Second)
 					}
 					if got := totalQuota(t, nodes...); got != int64(10*size) {
 						t.Fatalf("after restart %d: got a quota of %d, want %d", round+1, got, 10*size)
@@ -101,5 +102,49 @@ func TestQuotaIsInheritedOnce(t *testing.T) {
 		if got := totalQuota(t, nodes...); got != 0 {
 			t.Errorf("after catching up: got a quota of %d, want 0", got)
 		}
+	})
+}
+
+func TestCopyOfDiskInheritsNoQuota(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 2})
+		m, peer := nodes[0], nodes[1]
+		createBounded(t, nodes)
+		peer.Stop()
+		m.Stop()
+		clone := c.NewMachine(node.Config{Name: "clone", Join: []string{"a1:7950", "a2:7950"}})
+		clone.Disk.RollBack(m.Disk.Snapshot())
+		peer.Start()
+		m.Start()
+		clone.Start()
+		nodetest.Settle(time.Minute)
+		if got := totalQuota(t, m); got != 20 || totalQuota(t, clone) != 0 {
+			t.Errorf("got a quota of %d, and %d at the copy, want 20 and 0", got, totalQuota(t, clone))
+		}
+	})
+}
+
+// The disk might be an old copy, and only the replica that is down would know.
+func TestQuotaWaitsForAllReplicas(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 3})
+		m, witness, other := nodes[0], nodes[1], nodes[2]
+		c.Start(node.Config{Name: "rest", Join: []string{"a1:7950", "a2:7950", "a3:7950"}, Keyspaces: []string{"other"}})
+		nodetest.AwaitReady(t, c.Machines()...)
+		createBounded(t, nodes)
+		for _, stopped := range []*nodetest.Machine{witness, other, m} {
+			stopped.Stop()
+			nodetest.Settle(5 * time.Second)
+		}
+		m.Start()
+		other.Start()
+		nodetest.Settle(time.Minute)
+		if got := totalQuota(t, m); got != 0 {
+			t.Errorf("while a replica is down: got a quota of %d, want 0", got)
+		}
+		witness.Start()
+		nodetest.Await(t, "the quota is back", func() bool { return totalQuota(t, m) == 30 })
 	})
 }

@@ -13,7 +13,8 @@ type checkedLog struct {
 // DeleteRange implements raft.LogStore.
 func (l checkedLog) DeleteRange(from, to uint64) error {
 	g := l.g
-	if from <= g.snapshots.newest() { // Raft is deleting entries that a snapshot has replaced
+	first, err := l.FirstIndex()
+	if err != nil || from <= first { // Raft is deleting entries that a snapshot has replaced
 		return l.asyncLog.DeleteRange(from, to)
 	}
 	applied := from <= g.applier.applied()

@@ -119,7 +119,7 @@ func (h *Handoff) abort(r *replicas.Replica) {
 
 // TransferQuota gives this node's share of each bounded counter in the keyspaces to
 // other nodes, and waits briefly for the transfers to be sent. A share belongs to the
-// node's current incarnation (writer ID), so nobody could use it while the node is down.
+// node's current incarnation (writer ID), so no other node could use it while the node is down.
 func (h *Handoff) TransferQuota(ctx context.Context, keyspaces ...*keyspace.Keyspace) {
 	if h.cfg.Incarnations.Cause() != keyspace.CauseAge {
 		return // this incarnation can no longer write, so it cannot transfer anything

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/durable"
@@ -25,6 +26,9 @@ import (
 // maxStopped bounds the number of lines in stoppedFile. The file has more than one because a run
 // may stop before it has caught up with the cluster, or before a peer's transfer has arrived.
 const maxStopped = 16
+
+// catchUpTime is ample for the anti-entropy round that follows a replica's return.
+const catchUpTime = 5 * time.Second
 
 // RecordCleanStop lets the node's next run inherit the quota of this one. The caller must have
 // closed the store.
@@ -70,6 +74,9 @@ func (m *Manager) takeStopped() (stopped []crdt.Inc) {
 		m.log.Warn("cannot take over the bounded counter quota that this node had before its restart", "err", err)
 		return nil
 	}
+	if m.previous == 0 { // the directory is a copy of another node's, which inherits the quota itself
+		return nil
+	}
 	for hex := range strings.FieldsSeq(string(b)) {
 		if inc, err := strconv.ParseUint(hex, 16, 64); err == nil {
 			stopped = append(stopped, crdt.Inc(inc))
@@ -80,16 +87,28 @@ func (m *Manager) takeStopped() (stopped []crdt.Inc) {
 
 // InheritQuota takes over the quota of the node's earlier runs. It must be called periodically.
 //
-// It skips a replica that has not caught up with the cluster, because the data directory may be an old
-// copy, whose quota a later run has already inherited.
+// It waits for all replicas of a keyspace, because the data directory may be an old copy, and any of
+// them may be the only one that knows that a later run has already inherited the quota.
 func (m *Manager) InheritQuota() {
 	stopped := m.stopped.Load()
 	if stopped == nil || m.cfg.Draining() || !m.cfg.Replicas.Status(holdings.Members).Verified {
 		return
 	}
 	for _, r := range m.cfg.Replicas.All() {
-		if r.State() == knowledge.Synced && r.Complete() && !r.Leaving() && !holdings.IsSystem(r.ID.Name) {
-			keyspace.QuotaHeir{Keyspace: r.Keyspace}.Inherit(m.cfg.Now(), *stopped)
+		heir := keyspace.QuotaHeir{Keyspace: r.Keyspace}
+		synced := r.State() == knowledge.Synced && r.Complete() && !r.Leaving()
+		if synced && heir.Due() && m.allReplicasRun(r.ID.Name) {
+			heir.Inherit(m.cfg.Now(), *stopped)
 		}
 	}
+}
+
+// allReplicasRun reports whether all other replicas of a keyspace have been alive for catchUpTime.
+func (m *Manager) allReplicasRun(name string) bool {
+	names, complete := m.cfg.Directory.Registered(name)
+	view := m.cfg.Directory.View()
+	return complete && !slices.ContainsFunc(names, func(name string) bool {
+		member := view.Member(name)
+		return name != m.cfg.Name && !member.Left() && (!member.Healthy() || time.Since(member.Since) < catchUpTime)
+	})
 }
