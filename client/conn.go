@@ -24,16 +24,16 @@ var (
 // A conn is one native protocol connection to a node. It does not reconnect: when it
 // fails, all of its calls and streams fail, and the Client replaces it.
 type conn struct {
-	net       net.Conn
-	reader    *bufio.Reader
-	in        coder // reused decoder; owned by the read goroutine
-	sender    *streams.Sender
-	slots     chan struct{}       // semaphore that limits calls in flight
-	failed    chan struct{}       // closed when the connection has failed
-	draining  chan struct{}       // closed when the node announces that it is shutting down
-	addr      string              // as in Client.addrs
-	outages   chan []*Call        // capacity 1; the probes for the next search for another node; see failover.go
-	successor atomic.Pointer[int] // the index of the address that such a search has found, or nil
+	net      net.Conn
+	reader   *bufio.Reader
+	in       coder // reused decoder; owned by the read goroutine
+	sender   *streams.Sender
+	slots    chan struct{}        // semaphore that limits calls in flight
+	failed   chan struct{}        // closed when the connection has failed
+	draining chan struct{}        // closed when the node announces that it is shutting down
+	addr     string               // as in Client.addrs
+	outages  chan []*Call         // capacity 1; the probes for the next search for another node; see failover.go
+	move     atomic.Pointer[move] // what such a search has found, or nil
 	// member is the node's name if its TLS certificate shows that it is not a server.
 	// It is empty for a server, and without TLS.
 	member string

@@ -167,7 +167,7 @@ const maxAddrs = 64
 // the next one in parallel whenever an attempt takes more than half a second. When the
 // connection breaks or the node shuts down, the client moves to the next address in
 // round-robin order. It does not move back while that connection works. If a call or a watch
-// fails because the node reaches no quorum of a strong keyspace, the client moves to a node that does.
+// fails because the node cannot reach a quorum of a strong keyspace, the client moves to one that can.
 //
 // Unless Lazy is set, Dial returns ErrUnavailable if no node is reachable, and
 // ErrDenied if the last node rejects the client or does not belong to the access
@@ -225,11 +225,12 @@ var errNotTried = fmt.Errorf("%w: the client is still connecting, and no node ha
 // until ctx is done. The argument cur is the current connection, and is nil only if ctx
 // is already done.
 func (c *Client) keepConnected(ctx context.Context, cur *conn) {
+	var movedFor []*Call
 	for cur != nil {
 		start := time.Now()
 		if len(c.addrs) > 1 {
-			cn := cur
-			c.wg.Go(func() { c.searchOnOutages(cn) })
+			cn, probes := cur, movedFor
+			c.wg.Go(func() { c.searchOnOutages(cn, probes) })
 		}
 		select {
 		case <-cur.failed:
@@ -245,8 +246,8 @@ func (c *Client) keepConnected(ctx context.Context, cur *conn) {
 		}
 		c.mu.Lock()
 		c.addrIndex = (c.addrIndex + 1) % len(c.addrs) // try the other nodes before this one again
-		if next := cur.successor.Load(); next != nil {
-			c.addrIndex = *next
+		if m := cur.move.Load(); m != nil {
+			c.addrIndex, movedFor = m.to, m.probes
 		}
 		c.mu.Unlock()
 		cur = c.reconnect(ctx)

@@ -16,8 +16,9 @@ import (
 const (
 	// probeTimeout limits a test whether a node reaches the quorum.
 	probeTimeout = 2 * time.Second
-	// The pause between two searches for such a node grows between these bounds.
+	// The pause between two rounds of a search for such a node grows between these bounds.
 	minSearchDelay, maxSearchDelay = time.Second, 10 * time.Second
+	maxSearchRounds                = 30
 )
 
 // noteOutage starts a search for another node, unless one is running, after the node of cn has failed
@@ -26,33 +27,34 @@ func (c *Client) noteOutage(cn *conn, call *Call) {
 	if len(c.addrs) == 1 || call.Keyspace == "" || call.Member != "" {
 		return
 	}
-	probes := quorumProbes(call)
 	select {
-	case cn.outages <- probes:
+	case cn.outages <- quorumProbes(call):
 	default:
 	}
 }
 
-// quorumProbes returns reads that need the quorum of the call's keyspace. A client that may make the
-// call has the permission for at least one of them.
+// quorumProbes returns two reads that need the quorum of the call's keyspace. A client that may make the
+// call is likely to have the permission for the first, so that the node does not audit a denial.
 func quorumProbes(call *Call) []*Call {
 	key := call.Key
 	if call.Strong != nil {
 		key = call.Strong.Name
 	}
-	return []*Call{
-		{Op: OpStrong, Keyspace: call.Keyspace, Strong: &StrongCall{Kind: CallStatus}},
-		{Op: OpStrong, Keyspace: call.Keyspace, Strong: &StrongCall{Kind: CallSession, Session: 1}},
-		{Op: OpGet, Keyspace: call.Keyspace, Key: key + "\x00", Get: &GetOptions{Linearizable: true}},
+	reader := &Call{Op: OpGet, Keyspace: call.Keyspace, Key: key + "\x00", Get: &GetOptions{Linearizable: true}}
+	writer := &Call{Op: OpStrong, Keyspace: call.Keyspace, Strong: &StrongCall{Kind: CallSession, Session: 1}}
+	if call.Changes() {
+		return []*Call{writer, reader}
 	}
+	return []*Call{reader, writer}
 }
 
-// searchOnOutages runs one search at a time until cn fails.
-func (c *Client) searchOnOutages(cn *conn) {
+// searchOnOutages runs one search at a time until cn fails. movedFor holds the probes of the search
+// that has led to cn, or nil.
+func (c *Client) searchOnOutages(cn *conn, movedFor []*Call) {
 	for {
 		select {
 		case probes := <-cn.outages:
-			c.search(cn, probes)
+			c.search(cn, probes, movedFor)
 		case <-cn.failed:
 			return
 		}
@@ -60,16 +62,15 @@ func (c *Client) searchOnOutages(cn *conn) {
 }
 
 // search moves the client from cn to a node that reaches the quorum. It gives up when the node of cn
-// answers again.
-func (c *Client) search(cn *conn, probes []*Call) {
-	for delay := minSearchDelay; isOutage(c.probe(cn, probes)); delay = backoff.Next(delay, minSearchDelay, maxSearchDelay) {
+// answers again, or after maxSearchRounds without another outage.
+func (c *Client) search(cn *conn, probes, movedFor []*Call) {
+	delay := minSearchDelay
+	for round := 0; round < maxSearchRounds && c.lacksQuorum(cn, probes); round++ {
 		for i, addr := range c.addrs {
-			if addr != cn.addr && !wait.Closed(cn.failed) && c.reachesQuorum(addr, probes) {
-				if isOutage(c.probe(cn, probes)) { // or else the cluster has just elected a leader
-					c.opts.Logger.Warn("the node reaches no quorum; moving to another one", "from", cn.addr, "to", addr)
-					cn.successor.Store(&i)
-					cn.fail(ErrNoQuorum)
-				}
+			if addr != cn.addr && !wait.Closed(cn.failed) && c.isBetter(addr, cn, probes, movedFor) {
+				c.opts.Logger.Warn("the node cannot reach a quorum; moving to another one", "from", cn.addr, "to", addr)
+				cn.move.Store(&move{i, probes})
+				cn.fail(ErrNoQuorum)
 				return
 			}
 		}
@@ -78,17 +79,42 @@ func (c *Client) search(cn *conn, probes []*Call) {
 		case <-cn.failed:
 			return
 		}
+		delay = backoff.Next(delay, minSearchDelay, maxSearchDelay)
+		select {
+		case probes = <-cn.outages:
+			round = 0
+		default:
+		}
 	}
 }
 
-func (c *Client) reachesQuorum(addr string, probes []*Call) bool {
-	cn, err := c.connect(c.lifetime, addr)
+// A move is the result of a search.
+type move struct {
+	to     int // an index of Client.addrs
+	probes []*Call
+}
+
+// isBetter reports whether the node at addr passes the probes, and that of current does not. In a
+// partition, each side may have the quorum of another keyspace, so a move must not undo the previous one.
+func (c *Client) isBetter(addr string, current *conn, probes, movedFor []*Call) bool {
+	other, err := c.connect(c.lifetime, addr)
 	if err != nil {
 		return false
 	}
-	defer cn.fail(ErrClosed)
-	err = c.probe(cn, probes)
-	return err == nil || isAny(err, ErrSessionLost, ErrNotFound) && !isAny(err, ErrNoKeyspace)
+	defer other.fail(ErrClosed)
+	err = c.probe(other, probes)
+	if err != nil && !isAny(err, ErrSessionLost, ErrNotFound) || isAny(err, ErrNoKeyspace) {
+		return false
+	}
+	if movedFor != nil && c.lacksQuorum(other, movedFor) && !c.lacksQuorum(current, movedFor) {
+		return false
+	}
+	return c.lacksQuorum(current, probes) // the cluster may just have elected a leader
+}
+
+func (c *Client) lacksQuorum(cn *conn, probes []*Call) bool {
+	err := c.probe(cn, probes)
+	return isOutage(err) && !isAny(err, ErrOverloaded)
 }
 
 // probe returns the result of the first of the probes that the node does not deny.

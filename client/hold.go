@@ -55,6 +55,8 @@ const (
 	quietHoldOutage = 3 * time.Second
 	// releaseTimeout is how long Close waits for the node's confirmation.
 	releaseTimeout = 3 * time.Second
+	// followDelay is the pause after the Client's new node has refused an entry that the old one still holds.
+	followDelay = 5 * time.Second
 	// missedKeepalives is how many keepalive intervals may pass without a reply.
 	missedKeepalives = 3
 )
@@ -126,7 +128,11 @@ func (h *remoteHold) Close() error {
 // keep serves conn and its successors until ctx is done or the node refuses the entry.
 func (h *remoteHold) keep(ctx context.Context, conn *holdConn) error {
 	for {
-		err := h.serve(ctx, conn)
+		next, err := h.serve(ctx, conn)
+		if next != nil {
+			conn = next
+			continue
+		}
 		if ctx.Err() != nil {
 			h.releaseErr = err
 			return ErrClosed
@@ -153,19 +159,28 @@ func (h *remoteHold) keep(ctx context.Context, conn *holdConn) error {
 	}
 }
 
-// serve is like conn.serve, but also fails when the Client moves to another node. A connection
-// without keepalives would not notice that its node hangs, and none notices that it is cut off.
-func (h *remoteHold) serve(ctx context.Context, conn *holdConn) error {
-	var mover sync.WaitGroup
-	defer mover.Wait()
-	done := make(chan struct{})
-	defer close(done)
-	mover.Go(func() {
-		if h.c.awaitMove(conn.addr, done) {
-			conn.net.Close()
+// serve is like conn.serve, but also returns once it has created the entry at another node to which the
+// Client has moved. A connection without keepalives would not notice that its node hangs, and none
+// notices that it is cut off.
+func (h *remoteHold) serve(ctx context.Context, conn *holdConn) (next *holdConn, err error) {
+	following, stop := context.WithCancel(ctx)
+	var follower sync.WaitGroup
+	follower.Go(func() {
+		for h.c.awaitMove(conn.addr, following.Done()) {
+			if opened, err := h.open(following); err == nil {
+				next = opened
+				conn.net.Close()
+				return
+			}
+			if wait.Sleep(following, followDelay) != nil {
+				return
+			}
 		}
 	})
-	return conn.serve(ctx)
+	err = conn.serve(ctx)
+	stop()
+	follower.Wait()
+	return next, err
 }
 
 // sameCode reports whether two errors have the same error codes. Their messages may differ. Only b may be nil.

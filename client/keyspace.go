@@ -180,7 +180,7 @@ type WatchOptions struct {
 	UpdatesOnly bool
 	// Exact makes a watch on a strong keyspace fail with ErrCompacted, instead of
 	// resyncing, if the history since From has been compacted. The same happens if the client
-	// reconnects to a cluster that was created anew, and so has reused the revisions.
+	// reconnects to a cluster that was re-created, and so has reused the revisions.
 	Exact bool
 	// Only restricts the watch, including its snapshot, to these kinds of changes.
 	// EventSynced and EventResync are always reported. Zero means all kinds.

@@ -254,7 +254,7 @@ func (w *remoteWatch) connect(ctx context.Context) error {
 	if opts.From != "" && table != "" && *w.table != "" && table != *w.table {
 		s.close()
 		if opts.Exact {
-			return fmt.Errorf("%w: the cluster was created anew, so revision %s belongs to an earlier keyspace %s", ErrCompacted, opts.From, call.Keyspace)
+			return fmt.Errorf("%w: the cluster was re-created, so revision %s belongs to an earlier keyspace %s", ErrCompacted, opts.From, call.Keyspace)
 		}
 		w.view.dropCursor()
 		return w.connect(ctx) // recurses only once, because there is no cursor now

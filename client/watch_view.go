@@ -196,7 +196,7 @@ func (v *view) put(ev Event, out []Event) []Event {
 }
 
 // isKnown reports whether e equals the entry before, which may be nil. The version alone does not
-// show that, because a cluster that was created anew reuses the revisions of strong keyspaces.
+// show that, because a cluster that was re-created reuses the revisions of strong keyspaces.
 func (v *view) isKnown(before, e *Entry) bool {
 	if before == nil || before.Version != e.Version || !before.Expires.Equal(e.Expires) {
 		return false

@@ -2,6 +2,7 @@ package fleettest
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,6 +114,53 @@ func TestMapOfStrongKeyspaceSurvivesNodeWithoutHistory(t *testing.T) {
 		nodetest.Await(t, "the map has the new key, or has ended", func() bool { return m.Len() == 1 || m.Err() != nil })
 		if err := m.Err(); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestHoldStaysIfTheNewNodeRefusesIt(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		first := c.Form(nodetest.Shape{Servers: 1, Agents: 1})[1]
+		second := c.Start(node.Config{Name: "second", Join: []string{"s1:7950"}, Keyspaces: []string{"other"}})
+		nodetest.AwaitReady(t, c.Machines()...)
+		c.CreateStrong("jobs", 1)
+		cl := c.Dial(nil, first, second)
+		h := valueOf(cl.Hold(t.Context(), client.HoldEntry{Keyspace: "app", Key: "held"}))
+		defer h.Close()
+		cutFromPeers(c, first)
+		_, _ = valueOf(cl.Strong(t.Context(), "jobs")).Get(t.Context(), "k", nil) // starts the search
+		nodetest.Await(t, "the client has moved", func() bool { return cl.Addr() == second.Node.APIAddr() })
+		nodetest.Settle(20 * time.Second)
+		if _, err := valueOf(first.Node.Keyspace(t.Context(), "app")).Get(t.Context(), "held", nil); err != nil || h.Err() != nil {
+			t.Errorf("the key: %v; the hold: %v", err, h.Err())
+		}
+	})
+}
+
+// Each side of the partition has the quorum of one keyspace.
+func TestClientDoesNotMoveBackAndForth(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Servers: 3})
+		c.CreateStrong("one", 1)
+		c.CreateStrong("three", 3)
+		leader := valueOf(all[0].Node.StrongInfo(t.Context(), "one")).Leader
+		at := slices.IndexFunc(all, func(m *nodetest.Machine) bool { return m.Name() == leader })
+		cl := c.Dial(&client.DialOptions{Timeout: 3 * time.Second}, all[at], all[(at+1)%3])
+		cutFromPeers(c, all[at])
+		moves, addr := 0, cl.Addr()
+		for range 10 {
+			for _, name := range []string{"one", "three"} {
+				_, _ = valueOf(cl.Strong(t.Context(), name)).Get(t.Context(), "k", nil) // one of the two fails
+				nodetest.Settle(6 * time.Second)
+				if cl.Addr() != addr {
+					moves, addr = moves+1, cl.Addr()
+				}
+			}
+		}
+		if moves != 1 {
+			t.Errorf("the client has moved %d times, want once", moves)
 		}
 	})
 }
