@@ -340,21 +340,8 @@ func (v *Vault) Merge(records ...*trust.Record) (added []*trust.Record, err erro
 // nil, that CA becomes the signing CA in the same step.
 func (v *Vault) merge(records []*trust.Record, authority *trust.Authority) (added []*trust.Record, err error) {
 	if len(records) > 0 {
-		v.mu.Lock()
-		added, err = v.store.Merge(records...)
-		if authority != nil {
-			v.authority = authority
-		}
-		if len(added) > 0 {
-			v.unsaved = true
-			v.merged += uint64(len(added))
-			v.recent = append(v.recent, added...)
-			v.recent = slices.Clone(v.recent[max(0, len(v.recent)-maxRecent):])
-			err = errors.Join(err, v.refresh())
-			close(v.changed)
-			v.changed = make(chan struct{})
-		}
-		v.mu.Unlock()
+		added, err = v.apply(records, authority)
+		v.unsaved = v.unsaved || len(added) > 0
 	}
 	if !v.unsaved {
 		return added, err
@@ -364,6 +351,25 @@ func (v *Vault) merge(records []*trust.Record, authority *trust.Authority) (adde
 		return added, errors.Join(err, fmt.Errorf("save the security records to disk: %w", serr))
 	}
 	v.unsaved = false
+	return added, err
+}
+
+// apply is like merge, but saves nothing.
+func (v *Vault) apply(records []*trust.Record, authority *trust.Authority) (added []*trust.Record, err error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	added, err = v.store.Merge(records...)
+	if authority != nil {
+		v.authority = authority
+	}
+	if len(added) > 0 {
+		v.merged += uint64(len(added))
+		v.recent = append(v.recent, added...)
+		v.recent = slices.Clone(v.recent[max(0, len(v.recent)-maxRecent):])
+		err = errors.Join(err, v.refresh())
+		close(v.changed)
+		v.changed = make(chan struct{})
+	}
 	return added, err
 }
 
@@ -394,7 +400,8 @@ func (v *Vault) Change(f func(*trust.Store, *trust.Authority) (*trust.Record, er
 	if err := v.files.write(recordsFile, trust.AppendRecords(nil, append(slices.Clone(v.store.Records()), r))); err != nil {
 		return nil, fmt.Errorf("nothing was changed, because this server cannot save the security records: %w", err)
 	}
-	_, err = v.merge([]*trust.Record{r}, nil)
+	v.unsaved = false
+	_, err = v.apply([]*trust.Record{r}, nil)
 	return r, err
 }
 
