@@ -37,6 +37,9 @@ func tlsConfig(text string, roots *x509.CertPool) (*tls.Config, error) {
 		if _, joins := trust.ParseJoinToken(text); joins == nil {
 			return nil, fmt.Errorf("%w: access token: this is a join token, which is for nodes; clients need an access token (mkvt_...)", ErrBadRequest)
 		}
+		if strings.HasPrefix(text, "Bearer ") {
+			return nil, fmt.Errorf(`%w: access token: it starts with "Bearer ", which belongs only in an HTTP header; remove that word`, ErrBadRequest)
+		}
 		return nil, usererr.WithFix(fmt.Errorf("%w: access token: %w", ErrBadRequest, err), usererr.CopyAccessToken)
 	}
 	return t.Dial(time.Now, alpn)
@@ -69,7 +72,7 @@ func handshake(ctx context.Context, nc net.Conn, config *tls.Config, addr string
 	var plain tls.RecordHeaderError
 	switch {
 	case errors.As(err, &plain):
-		err = fmt.Errorf("%w: the node does not use TLS: omit the access token for an unsecured node", ErrBadRequest)
+		err = fmt.Errorf("%w: the node does not use TLS: for an unsecured node, omit the access token, and use an address without https://", ErrBadRequest)
 	case errors.Is(err, trust.ErrForeign), errors.Is(err, trust.ErrNoCertificate), errors.Is(err, trust.ErrID):
 		err = fmt.Errorf("%w: the node does not belong to this access token's cluster", ErrDenied)
 	case errors.Is(err, trust.ErrExpired):

@@ -176,7 +176,7 @@ func (d *Draft) checkKind(key string, kind Kind) (err error) {
 		return err
 	}
 	if is != 0 && is != kind {
-		return fmt.Errorf("%w: the key is of type %v, not %v: delete the key first", ErrWrongType, is, kind)
+		return fmt.Errorf("%w: the key is of type %v, not %v: use another key, or delete this one first", ErrWrongType, is, kind)
 	}
 	return nil
 }

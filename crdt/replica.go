@@ -134,9 +134,10 @@ func (w *Write) pack() *Cell {
 	return Cell{Key: w.Key, Path: w.Path, Kind: w.Kind, Flags: w.Flags, Expires: w.Expires, Value: w.Value}.Pack()
 }
 
-// Put adds a cell and removes every local cell with the same key and path, except that
-// ephemeral set elements of different writers coexist. That includes hidden cells and cells from an unfinished anti-entropy round (provisional
-// cells). Put returns the ops to replicate, in order. There is only one op, unless more
+// Put adds a cell and removes every local cell with the same key and path. That
+// includes hidden cells and cells from an unfinished anti-entropy round (provisional
+// cells). The exception is an ephemeral set element, which coexists with those of other
+// writers. Put returns the ops to replicate, in order. There is only one op, unless more
 // than MaxRemoves cells are removed. The key, path and value are copied.
 func (r *Replica) Put(w Write) ([]*Op, error) {
 	switch {

@@ -353,7 +353,7 @@ func (n *Node) register(ctx context.Context) error {
 }
 
 // bindError explains why the node cannot listen on addr. what names the listener, such
-// as "API", and flag is the CLI flag that sets its address.
+// as "API", and name is the setting that has its address.
 func bindError(what string, name setting.Name, addr string, err error) error {
 	if oserr.Is(err, syscall.EADDRINUSE) || errors.Is(err, mesh.ErrAddrInUse) {
 		return setting.Errorf("%w: %s address %s is taken: stop the other process or choose another with %s", ErrAddrInUse, what, addr, name)

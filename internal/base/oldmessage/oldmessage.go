@@ -45,6 +45,9 @@ const (
 	Keyspaces        Message = "--keyspaces"
 )
 
+// ReadyAlone is in a node's reasons for not being ready once it has given up waiting for its first peer.
+const ReadyAlone Message = "--ready-alone"
+
 // The messages of other programs and libraries, which export no error for them.
 const (
 	StoreLacksKey    Message = "not found" // a raft.StableStore; Raft itself recognizes it by this text
@@ -61,6 +64,9 @@ var missingChain = regexp.MustCompile(`DOCKER.*: (Chain 'DOCKER[^']*' does not e
 
 // In reports whether err has the message. err may be nil.
 func (m Message) In(err error) bool { return err != nil && strings.Contains(err.Error(), string(m)) }
+
+// InText is like In, for a message that a node has sent as a string.
+func (m Message) InText(text string) bool { return strings.Contains(text, string(m)) }
 
 // Is reports whether the message is the whole text of err. err may be nil.
 func (m Message) Is(err error) bool { return err != nil && err.Error() == string(m) }
@@ -205,6 +211,9 @@ func SameText(a, b error) bool {
 	}
 	return a.Error() == b.Error()
 }
+
+// StartsWith reports whether the text of err starts with that of its cause.
+func StartsWith(err, cause error) bool { return strings.HasPrefix(err.Error(), cause.Error()) }
 
 // Redact returns the text of err, with placeholder wherever it quotes secret.
 func Redact(err error, secret, placeholder string) string {

@@ -67,8 +67,8 @@ func plain(err error) string {
 		case *fs.PathError:
 			return cause.Path + ": " + cause.Err.Error(), true
 		case *net.OpError:
-			wrapped := cause != err // the wrapping error names the address
-			if wrapped && (cause.Op == "listen" || cause.Op == "dial") {
+			named := !oldmessage.StartsWith(err, cause) // the words before the cause name the address
+			if named && (cause.Op == "listen" || cause.Op == "dial") {
 				return withoutSyscall(cause.Err).Error(), true
 			}
 		case oldmessage.NodeError:

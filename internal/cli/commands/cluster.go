@@ -1,9 +1,11 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/doctor"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
@@ -115,8 +118,21 @@ func (a *app) digestCommand() *cobra.Command {
 // waitInterval is how often "meshkv wait" polls the node.
 const waitInterval = 100 * time.Millisecond
 
-// noConnection starts the unmet condition of a wait if the node cannot be reached.
-const noConnection = "a connection: "
+// An unmet describes the first condition of a wait that is not met. Its text is empty if all are.
+type unmet struct {
+	text     string
+	progress string // an optional line that replaces text while the command waits
+	cause    error  // why the node did not answer, or nil
+}
+
+// unanswered returns the unmet condition for a failure to ask the node.
+func unanswered(err error) unmet {
+	text := display.OneLine(setting.ForCLI(err).Error())
+	if errors.As(err, new(remote.UnreachableError)) {
+		text = "a connection: " + text
+	}
+	return unmet{text: text, cause: err}
+}
 
 func (a *app) waitCommand() *cobra.Command {
 	var synced string
@@ -151,40 +167,50 @@ func (a *app) wait(ctx context.Context, keyspace string, safeToStop bool) error 
 	ticker := time.NewTicker(waitInterval)
 	defer ticker.Stop()
 	start := time.Now()
-	reason := "a response from the node"
+	reason := unmet{text: "a response from the node"}
 	progress := newStatusLine(a.stderr)
 	defer progress.show("")
 	for {
 		a.preferSocket() // the node may have opened its socket since the last poll
-		pending, line, err := a.pollWait(ctx, keyspace, safeToStop)
+		pending, err := a.pollWait(ctx, keyspace, safeToStop)
 		switch {
 		case err != nil:
 			return err
-		case pending == "":
+		case pending.text == "":
 			progress.show("")
 			return a.printWaited(keyspace, safeToStop, time.Since(start))
 		// After the deadline, a poll only reports a timeout. Keep the previous reason,
 		// which is more useful.
-		case (!expired(ctx) || strings.HasPrefix(pending, remote.NoAnswer)) && pending != reason:
+		case (!expired(ctx) || strings.HasPrefix(pending.text, remote.NoAnswer)) && pending.text != reason.text:
 			reason = pending
-			if line == "" {
-				line = "waiting: " + pending
-			}
-			progress.show(truncateLine(line))
+			progress.show(truncateLine(cmp.Or(pending.progress, "waiting: "+pending.text)))
 		}
 		select {
 		case <-ctx.Done():
 			if err := context.Cause(outer); err != nil {
 				return err
 			}
-			err := fmt.Errorf("%w after %v, waiting for: %s", client.ErrTimeout, a.timeout, reason)
-			if strings.HasPrefix(reason, noConnection) { // more time would not start the node
-				return &usererr.Error{Text: err.Error() + "; " + a.startAdvice(), Cause: errors.Join(err, client.ErrUnavailable)}
-			}
-			return err
+			return a.waitTimeout(reason)
 		case <-ticker.C:
 		}
 	}
+}
+
+// waitTimeout returns the error of a wait that has timed out. It has the advice of the reason's cause, but
+// not its class, which would change the exit code.
+func (a *app) waitTimeout(reason unmet) error {
+	err := fmt.Errorf("%w after %v, waiting for: %s", client.ErrTimeout, a.timeout, reason.text)
+	if errors.As(reason.cause, new(remote.UnreachableError)) { // more time would not start the node
+		classes := errors.Join(err, client.ErrUnavailable)
+		if errors.Is(reason.cause, fs.ErrPermission) {
+			classes = errors.Join(classes, fs.ErrPermission)
+		}
+		return &usererr.Error{Text: err.Error() + "; " + a.startAdvice(), Cause: classes}
+	}
+	if fix, ok := usererr.Fix(reason.cause); ok {
+		return usererr.WithFix(err, fix)
+	}
+	return err
 }
 
 // expired reports whether ctx is done or its deadline has passed. A dial can fail on
@@ -216,38 +242,34 @@ func (a *app) printWaited(keyspace string, safeToStop bool, took time.Duration) 
 	return err
 }
 
-// pollWait checks the conditions of "meshkv wait" once. The result pending describes
-// the first unmet condition, or is empty if all are met. The result progress is an
-// optional progress line. An unreachable node counts as an unmet condition. An error is
-// returned only for problems that waiting cannot fix.
-func (a *app) pollWait(ctx context.Context, keyspace string, safeToStop bool) (pending, progress string, err error) {
+// pollWait checks the conditions of "meshkv wait" once. An unreachable node counts as an
+// unmet condition. An error is returned only for problems that waiting cannot fix.
+func (a *app) pollWait(ctx context.Context, keyspace string, safeToStop bool) (unmet, error) {
 	if _, err := remote.ParseAddrs(a.addr); err != nil {
-		return "", "", err
+		return unmet{}, err
 	}
 	c, err := a.dialer().Connect(ctx)
-	if errors.As(err, new(remote.UnreachableError)) {
-		return noConnection + display.OneLine(err.Error()), "", nil
-	} else if err != nil {
-		return display.OneLine(err.Error()), "", nil
+	if err != nil {
+		return unanswered(err), nil
 	}
 	defer c.Close()
 	st, err := c.Status(ctx)
 	switch {
 	case err != nil:
-		return display.OneLine(err.Error()), "", nil
+		return unanswered(err), nil
 	case !st.Ready:
-		return "the node is not ready: " + strings.Join(st.NotReady, ", "), bootstrapProgress(st), nil
+		return unmet{text: "the node is not ready: " + strings.Join(st.NotReady, ", "), progress: bootstrapProgress(st)}, nil
 	case safeToStop && !st.SafeToStop:
-		pending, err = whyUnsafe(st)
-		return pending, "", err
+		why, err := whyUnsafe(st)
+		return unmet{text: why}, err
 	case keyspace == "":
-		return "", "", nil
+		return unmet{}, nil
 	}
 	synced := a.dialer().CompareReplicas(ctx, c, st, keyspace)
 	if synced.Pending == "" && len(synced.Skipped) > 0 {
 		a.note(fmt.Sprintf("not compared, because %s cannot reach them: %s", st.Name, plan.ListNames(synced.Skipped)))
 	}
-	return synced.Pending, bootstrapProgress(st), nil
+	return unmet{text: synced.Pending, progress: bootstrapProgress(st)}, nil
 }
 
 // whyUnsafe explains why st.SafeToStop is false. It returns an error if the node's

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
@@ -196,7 +197,7 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 		return err
 	})
 	if errors.Is(err, client.ErrConflict) && unit != nil {
-		return fmt.Errorf("%w; run 'systemctl stop meshkv', and repeat this command", err)
+		return usererr.Advised(fmt.Errorf("%w; run 'systemctl stop meshkv', and repeat this command", err))
 	} else if err != nil {
 		return err
 	}
@@ -339,16 +340,16 @@ func (a *app) serviceError(ctx context.Context, cause error) error {
 func (a *app) awaitService(ctx context.Context, progress *statusLine, orAlone bool) (ready bool, err error) {
 	reason := "a response from the node"
 	for {
-		pending, line, err := a.pollWait(ctx, "", false)
-		if err != nil || pending == "" {
+		pending, err := a.pollWait(ctx, "", false)
+		if err != nil || pending.text == "" {
 			return err == nil, err
 		}
-		if orAlone && strings.Contains(pending, "--ready-alone") { // the node suggests this flag only in that state
+		if orAlone && oldmessage.ReadyAlone.InText(pending.text) {
 			return false, nil
 		}
 		if !expired(ctx) {
-			reason = pending
-			progress.show(truncateLine(cmp.Or(line, "waiting: "+pending)))
+			reason = pending.text
+			progress.show(truncateLine(cmp.Or(pending.progress, "waiting: "+reason)))
 		}
 		if unit, err := a.service.Unit(ctx); err == nil && unit.Failed() {
 			return false, a.serviceError(ctx, errors.New("the agent has exited"))

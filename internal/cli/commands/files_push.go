@@ -75,7 +75,7 @@ func (a *app) filesPushCommand() *cobra.Command {
 			"With --stages, the push widens only while every host so far runs it. Otherwise those hosts revert, and the command\n" +
 			"fails with the host's name and output. If this command dies or is cut off, they revert within a minute.\n\n" +
 			"-o json prints the fields push, changes (path, change, diff, private), stages, sent_chunks, sent_bytes, applied,\n" +
-			"unreachable, drained and unchanged. Its diff includes private files.",
+			"unreachable, drained and unchanged, and omits empty ones. The diff needs --diff or --dry-run, and includes private files.",
 		Example: "  meshkv files push ./nginx deploy/nginx --dry-run\n" +
 			"  meshkv files push ./nginx deploy/nginx --stages 1,25%,100% --service web",
 		Args: exactArgs("DIR", "KS/NAME"),

@@ -58,7 +58,7 @@ func (a *app) resolveAddr(addrSet bool) error {
 	}
 	switch {
 	case addrSet && a.accessToken == "" && strings.Contains(a.addr, "https://"):
-		return usererr.Usagef("--addr %s: https requires an access token; set %s or --token-file ('meshkv token NAME' on a server creates one)", display.Printable(a.addr), accessTokenEnv)
+		return usererr.Usagef("--addr %s: https requires an access token; set %s or --token-file ('meshkv token NAME' on a server creates one), or write http:// for an unsecured node", display.Printable(a.addr), accessTokenEnv)
 	case addrSet:
 	case a.accessToken != "":
 		a.addr = "https://" + strings.TrimPrefix(defaultAPIAddr, "http://")

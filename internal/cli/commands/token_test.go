@@ -201,3 +201,13 @@ func TestRevocationAtOutdatedServer(t *testing.T) {
 		}
 	})
 }
+
+func TestTokenWarnsOfWildcardInKeyPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		socket := bed.startSecured("host-1").socket()
+		wantResult(t, bed.meshkv("token", "app", "--read", "config/*", "--addr", socket), codeOK, `grant "config/"`)
+		if r := bed.meshkv("token", "web", "--read", "config/", "--write", "net*", "--addr", socket); r.code != codeOK || strings.Contains(r.stderr, "wildcards") {
+			t.Errorf("without a wildcard in a key prefix: got %+v", r)
+		}
+	})
+}

@@ -149,3 +149,19 @@ func TestWaitSyncedQueriesReplicasConcurrently(t *testing.T) {
 		}
 	})
 }
+
+func TestWaitKeepsTheAdviceOfItsCause(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		addr := "https://" + bed.startSecured("host-1").http
+		for token, want := range map[string]string{
+			"mkvt_abc":                             "copy the whole token",
+			"Bearer mkvt_abc":                      "remove that word",
+			"0f8fad5b-d9cb-469f-a165-70867728950e": "--ca-file",
+		} {
+			r := bed.meshkv("wait", "--addr", addr, "--token-file", writeFile(t, token), "--timeout", "2s")
+			if r.code == codeOK || !strings.Contains(r.stderr, want) {
+				t.Errorf("with %s: got %+v, want %q", token, r, want)
+			}
+		}
+	})
+}

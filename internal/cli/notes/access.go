@@ -33,6 +33,12 @@ func Access(before, after client.Access, change client.AccessChange, now time.Ti
 	case change.Secret != "" && before.Tokens > 0 && !after.Expires.IsZero() && after.Expires.Equal(before.Expires):
 		notes = append(notes, fmt.Sprintf("the expiry is unchanged, because repeating a secret never postpones it; to extend it, supply a new secret, or first run 'meshkv token rm %s'", name))
 	}
+	for _, grant := range slices.Concat(change.Read, change.Write, change.Admin) {
+		if _, prefix, _ := strings.Cut(grant, "/"); strings.HasSuffix(prefix, "*") {
+			all := strings.TrimRight(grant, "*")
+			notes = append(notes, fmt.Sprintf("warning: %q covers only keys that start with a literal %q, because a key prefix has no wildcards; for all keys under it, grant %q", grant, prefix, all))
+		}
+	}
 	without := func(old, kept []string) []string {
 		return slices.DeleteFunc(slices.Clone(old), func(grant string) bool { return slices.Contains(kept, grant) })
 	}
