@@ -17,12 +17,12 @@ const probeName = "meshkv-net-probe"
 // All its names are in lower case.
 type aliasIndex struct {
 	named    map[scopedName][]client.ServiceInstance
-	scopes   map[string][]scope   // of the containers and reservations with each name; distinct
+	scopes   map[string][]scope   // of the containers with each name; distinct
 	services map[string]bool      // names of services, including the containers of the shared network
 	askers   map[netip.Addr]asker // by the address of a container
 
-	claims claims
 	own    ownNames
+	owners nameOwners // of the hosts' records, which change independently of the catalog
 }
 
 // A scopedName is ALIAS, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
@@ -123,15 +123,15 @@ func (x aliasIndex) ofProject(name string, s scope) []client.ServiceInstance {
 // NAME.NETWORK, as in Docker's own DNS.
 func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
 	found := x.lookupExact(name, a)
-	if short, network := cutNetwork(name); len(found) == 0 && network != "" && slices.Contains(a.networks, network) {
+	if short, network := cutNetwork(name); len(found) == 0 && network != "" && slices.Contains(a.networks, network) && !x.owners.belongsToProject(name, a) {
 		return x.lookupExact(short, asker{project: a.project, networks: []string{network}})
 	}
 	return found
 }
 
 // lookupExact returns a's containers with that name: those of the preferred project, or else,
-// unless the name is reserved, those with that alias, on the first of its networks that has any. On
-// the shared network it returns none of the latter if a container or service has the name itself,
+// unless that project has a stopped one, those with that alias, on the first of its networks that has any.
+// On the shared network it returns none of the latter if a container or service has the name itself,
 // so that a new project cannot divert its clients.
 func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
 	for _, network := range a.networks {
@@ -139,8 +139,8 @@ func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
 			return own
 		}
 	}
-	if x.reserved(name, a) {
-		return x.successors(name, a)
+	if x.owners.belongsToProject(name, a) {
+		return nil
 	}
 	isService := x.services[name] && !strings.Contains(name, ".") // a service with a dot has no short name
 	for _, network := range a.networks {
@@ -151,8 +151,19 @@ func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
 	return nil
 }
 
+// stoppedInProject reports whether a project has containers with the name, also as NAME.NETWORK, of which none runs.
+func (x aliasIndex) stoppedInProject(name string) bool {
+	stopped := func(name string, s scope) bool { return s.project != "" && !slices.Contains(x.scopes[name], s) }
+	short, network := cutNetwork(name)
+	return slices.ContainsFunc(x.owners[name], func(s scope) bool { return stopped(name, s) }) ||
+		network != "" && slices.ContainsFunc(x.owners[short], func(s scope) bool { return s.network == network && stopped(short, s) })
+}
+
 // dependsOnAsker reports whether lookup can have different results for two containers on a network.
 func (x aliasIndex) dependsOnAsker(name, network string) bool {
+	if x.stoppedInProject(name) {
+		return true
+	}
 	scopes := x.scopesOf(name)
 	if len(scopes) != 1 {
 		return len(scopes) > 1

@@ -35,7 +35,7 @@ type view struct {
 func (d *daemon) refresh() (v view, ok bool) {
 	d.rosterMu.Lock()
 	defer d.rosterMu.Unlock()
-	defer func() { d.noteAdmitted(v.admitted) }()
+	defer func() { d.noteAdmitted(v) }()
 	self := d.self()
 	// Until the first snapshot is complete, a missing record may still exist.
 	if d.hosts == nil || self.WireGuard != nil && d.trustVersion == "" {
@@ -67,8 +67,9 @@ func (d *daemon) refresh() (v view, ok bool) {
 	return v, !superseded
 }
 
-// noteAdmitted passes the roster's hosts to the tasks of the named networks.
-func (d *daemon) noteAdmitted(hosts []Host) {
+// noteAdmitted passes the roster's hosts to the tasks of the named networks, and to the resolver.
+func (d *daemon) noteAdmitted(v view) {
+	hosts := v.admitted
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !reflect.DeepEqual(d.admitted, hosts) {
@@ -76,8 +77,12 @@ func (d *daemon) noteAdmitted(hosts []Host) {
 			wait.Notify(d.networks)
 		}
 		d.admitted = hosts
+		d.updateOwners()
 		wait.Notify(d.binding)
 		wait.Notify(d.isolation)
+	}
+	if v.current && !wait.Closed(d.askers.ownersSynced) {
+		close(d.askers.ownersSynced)
 	}
 }
 

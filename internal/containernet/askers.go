@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/wait"
@@ -29,6 +30,9 @@ type Askers struct {
 	route      func(context.Context) error // repairs the containers' routes, and calls noteAttached
 	quarantine quarantine
 
+	owners       atomic.Pointer[nameOwners] // nil until a host has announced names
+	ownersSynced chan struct{}              // closed once owners has the agent's records, and not only stored ones
+
 	mu         sync.Mutex                  // protects the fields below
 	containers []Container                 // of the last listing that succeeded; never modified
 	answered   bool                        // the last listing succeeded
@@ -41,7 +45,18 @@ type Askers struct {
 }
 
 func newAskers(self func() Host) *Askers {
-	return &Askers{self: self, listing: make(chan struct{}, 1), events: 1, updated: make(chan struct{}), deadlines: map[netip.Addr]time.Time{}}
+	return &Askers{self: self, listing: make(chan struct{}, 1), ownersSynced: make(chan struct{}), events: 1, updated: make(chan struct{}), deadlines: map[netip.Addr]time.Time{}}
+}
+
+// awaitOwners waits for a.ownersSynced, for at most askerTimeout, and reports whether it is closed. With a
+// catalog that is newer than the owners, the name of a stopped container would lead to another project.
+func (a *Askers) awaitOwners(ctx context.Context) bool {
+	select {
+	case <-a.ownersSynced:
+	case <-time.After(askerTimeout):
+	case <-ctx.Done():
+	}
+	return wait.Closed(a.ownersSynced)
 }
 
 // expire records that the containers may have changed.

@@ -7,11 +7,9 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/miekg/dns"
 
@@ -96,9 +94,8 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 		all, _ := o.Catalog.Instances(ctx, &client.ServiceQuery{Tags: []string{ContainerTag}}) // the caller repeats the query, and reports its error
 		x := newAliasIndex(all.Instances)
 		r.Notes = append(r.Notes, nameNotes(containers, x)...)
-		var saved storedOwnNames
-		_ = readJSON(filepath.Join(o.Dir, ownNamesFile), ownNamesFormat, &saved) // the daemon reports a file that it cannot read
-		r.Notes = append(r.Notes, reservationNotes(containers, x, claimsOf(saved.Claims), time.Now())...)
+		hosts, _ := Hosts(ctx, o.Cluster) // Examine has just read them
+		r.Notes = append(r.Notes, stoppedNotes(containers, x, hosts)...)
 		if p.self.Runtime == Docker {
 			r.Notes = append(r.Notes, shadowNotes(containers, x)...)
 		}
@@ -171,6 +168,27 @@ func nameNotes(local []Container, x aliasIndex) (notes []string) {
 	}
 	slices.Sort(notes)
 	return slices.Compact(notes)
+}
+
+// stoppedNotes describes the stopped containers that keep local ones from resolving another container with that name.
+func stoppedNotes(local []Container, x aliasIndex, hosts []Host) (notes []string) {
+	askers := map[scope]bool{}
+	for _, c := range local {
+		askers[scope{c.Network, strings.ToLower(c.Project)}] = c.Project != ""
+	}
+	for s, inProject := range askers {
+		for _, h := range hosts {
+			for _, name := range h.Names[s.network][s.project] {
+				taken := len(x.named[scopedName{s.network, name}]) > 0 || s.network == "" && x.services[name]
+				if inProject && taken && len(x.ofProject(name, s)) == 0 {
+					notes = append(notes, fmt.Sprintf("the %s of the project %s is stopped on %s, so meshkv does not answer that project with the other %[1]s on the network %[4]s; start the container, or remove it if the service has moved",
+						name, s.project, h.Name, cmp.Or(s.network, NetworkName)))
+				}
+			}
+		}
+	}
+	slices.Sort(notes)
+	return notes
 }
 
 // shadowNotes describes the local containers with which Docker answers, although only other replicas are healthy.

@@ -220,7 +220,7 @@ func (r *fakeRuntime) CheckInternal() (err error) {
 	return err
 }
 
-func (r *fakeRuntime) Names(context.Context, []string) (names NetworkNames, err error) {
+func (r *fakeRuntime) Names(context.Context, []Segment) (names NetworkNames, err error) {
 	r.with(func() { names = r.names })
 	return names, nil
 }

@@ -54,7 +54,7 @@ type Host struct {
 	Named              Named  `json:"named,omitzero"`
 	ExtensionSignature []byte `json:"extension_signature,omitempty"` // of the extension, with the certificate of Attestation
 
-	// Names is missing in version 0.5. It is sorted, and never modified. It is not signed, because it only keeps queries from being forwarded.
+	// Names is missing in version 0.5. It is never modified. It is not signed, because it can only withhold DNS answers.
 	Names NetworkNames `json:"names,omitempty"`
 	// Swarm is missing in version 0.5, and is not signed either.
 	Swarm SwarmInfo `json:"swarm,omitzero"`

@@ -84,8 +84,8 @@ type Runtime interface {
 	SwarmRole(ctx context.Context) (SwarmRole, error)
 	// Reconnect connects a stopped container to the name c.Network, with c.FixedAddr. The network need not exist yet.
 	Reconnect(ctx context.Context, c StoppedContainer) error
-	// Names lists the names of all containers on the given networks, whether they run or not.
-	Names(ctx context.Context, networks []string) (NetworkNames, error)
+	// Names lists the names of all containers on the segments, whether they run or not.
+	Names(ctx context.Context, segments []Segment) (NetworkNames, error)
 	// InternalSubnets lists the subnets of the runtime's own networks that do not lead to the outside.
 	InternalSubnets(ctx context.Context) ([]netip.Prefix, error)
 	// Watch calls changed once it is watching, and whenever the network or its containers

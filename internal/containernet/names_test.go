@@ -3,10 +3,8 @@ package containernet
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -122,101 +120,6 @@ func TestListLagsBehindEvent(t *testing.T) {
 	})
 }
 
-func TestNamesStayWithTheirProject(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, shared, shop, blog := testResolver()
-		db := []string{"db"}
-		shopDB := Container{Name: "shop-db", Project: "shop", Network: "shop", Addr: shop(2), Aliases: db}
-		others := []Container{
-			{Name: "copy-db", Project: "copy", Network: "shop", Addr: shop(3), Aliases: db},
-			{Name: "blog-db", Project: "blog", Network: "blog", Addr: blog(2), Aliases: db},
-		}
-		web, copyWeb := blog(4), shop(5)
-		c.askers.update(c.askers.generation(), []Container{
-			{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)},
-			{Name: "web", Project: "shop", Network: "blog", Addr: web},
-			{Name: "web", Project: "shop", Addr: shared(4)},
-			{Name: "copy-web", Project: "copy", Network: "shop", Addr: copyWeb},
-		}, true)
-		expect := func(when, want string, running ...Container) {
-			t.Helper()
-			c.register(running...)
-			got := fmt.Sprint([]string{
-				c.resolve(t.Context(), "db", web), c.resolve(t.Context(), "db.blog.meshkv", web),
-				c.resolve(t.Context(), "db", copyWeb), c.resolve(t.Context(), "db.shop.meshkv", copyWeb),
-			})
-			if got != want {
-				t.Errorf("%s: got %s, want %s", when, got, want)
-			}
-		}
-		all := append(slices.Clone(others), shopDB)
-		expect("all run", "[shop-db blog-db copy-db shop-db]", all...)
-		expect("shop-db has stopped", "[NXDOMAIN blog-db copy-db NXDOMAIN]", others...)
-		expect("all have stopped", "[NXDOMAIN NXDOMAIN NXDOMAIN NXDOMAIN]")
-		expect("the others have returned first", "[NXDOMAIN blog-db copy-db NXDOMAIN]", others...)
-		expect("shop-db has returned", "[shop-db blog-db copy-db shop-db]", all...)
-		c.register(others...)
-		time.Sleep(reservationTime - time.Second)
-		expect("before the reservation expires", "[NXDOMAIN blog-db copy-db NXDOMAIN]", others...)
-		time.Sleep(time.Second)
-		expect("after the reservation has expired", "[blog-db blog-db copy-db copy-db]", others...)
-	})
-}
-
-func TestReservations(t *testing.T) {
-	_, _, shop, _ := testResolver()
-	db := []string{"db"}
-	own := Container{Name: "own", Project: "shop", Network: "shop", Addr: shop(2), Aliases: db}
-	other := Container{Name: "other", Project: "wiki", Network: "shop", Addr: shop(3), Aliases: db}
-	plain := Container{Name: "plain", Network: "shop", Addr: shop(5), Aliases: db}
-	for name, test := range map[string]struct {
-		catalogs [][]Container
-		want     string
-	}{
-		"another project":                    {[][]Container{{own, other}, {other}, {other}}, "NXDOMAIN"},
-		"a known container":                  {[][]Container{{own, plain}, {}, {plain}}, "NXDOMAIN"},
-		"a successor":                        {[][]Container{{own, other}, {}, {plain}}, "plain"},
-		"an immediate successor":             {[][]Container{{own, other}, {plain}}, "plain"},
-		"a successor beside another project": {[][]Container{{own, other}, {other}, {other, plain}, {other, plain}}, "plain"},
-		"the successor has stopped":          {[][]Container{{own, other}, {other}, {other, plain}, {other}}, "NXDOMAIN"},
-		"the successor of another project":   {[][]Container{{own, other}, {own}, {own, plain}, {plain}}, "NXDOMAIN"},
-		"a name with one meaning":            {[][]Container{{own}, {}, {other}}, "other"},
-		"the container has returned":         {[][]Container{{own, other}, {other}, {own, other}}, "own"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			r := Resolver{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
-			stopped, stop := context.WithCancel(t.Context())
-			stop()
-			var c *catalogCopy
-			local := []Container{{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)}}
-			restart := func(running []Container) {
-				c, _, _, _ = testResolver()
-				c.askers.update(c.askers.generation(), local, true)
-				r.restoreNames(c.askers.self(), c)
-				c.register(running...)
-				r.save(stopped, c.askers.self(), c)
-			}
-			for _, running := range test.catalogs {
-				r.CacheDir = t.TempDir() // a reboot
-				restart(running)
-			}
-			notes := reservationNotes(local, newAliasIndex(c.cache.Load().Instances), c.aliases.Load().claims, time.Now())
-			if (len(notes) == 1) != (test.want == "NXDOMAIN") {
-				t.Errorf("got the notes %q", notes)
-			}
-			for _, name := range []string{"db", "db.shop.meshkv"} {
-				if got := c.resolve(t.Context(), name, shop(4)); got != test.want {
-					t.Errorf("%s: got %q, want %q", name, got, test.want)
-				}
-			}
-			restart(test.catalogs[len(test.catalogs)-1])
-			if got := c.resolve(t.Context(), "db", shop(4)); got == "NXDOMAIN" {
-				t.Error("a restart of the daemon does not end the reservation")
-			}
-		})
-	}
-}
-
 func TestStartingReplicas(t *testing.T) {
 	_, _, shop, _ := testResolver()
 	for want, status := range map[string]client.CheckStatus{"old": client.CheckPassing, "old new": client.CheckCritical} { // the server omits critical ones
@@ -292,26 +195,4 @@ func TestInternalNetworksOfTheEngine(t *testing.T) {
 			t.Errorf("a query from %v is forwarded: %v, want %v", from, forwarded, want)
 		}
 	}
-}
-
-func TestNamesOfStoppedContainersAreAnnounced(t *testing.T) {
-	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		hosts := newHosts(t, c, nodetest.Shape{Servers: 1})
-		h := hosts[0]
-		h.join()
-		awaitAgreement(t, h)
-		must(t, h.create("shop"))
-		awaitNetworks(t, hosts, "shop")
-		h.runtime.with(func() {
-			h.runtime.names = NetworkNames{"shop": {"web", "DB", "db", "", "localhost", "git.example.com", "0123456789ab"}}
-		})
-		h.runtime.set()
-		nodetest.AwaitNil(t, func() error {
-			records, err := Hosts(t.Context(), h.options.Cluster)
-			if err != nil || !slices.Equal(records[0].Names["shop"], []string{"db", "web"}) {
-				return fmt.Errorf("got %+v (%v), want the names db and web", records, err)
-			}
-			return nil
-		})
-	})
 }

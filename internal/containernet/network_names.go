@@ -1,8 +1,10 @@
 package containernet
 
 import (
+	"cmp"
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -12,38 +14,90 @@ import (
 // maxNamesSize bounds the bytes of Host.Names, so that a record stays well below the limit for a value.
 const maxNamesSize = 24 << 10
 
-// NetworkNames holds the names, aliases and host names of a host's containers, by named network. Unlike the service
-// catalog, it includes the containers that are stopped or have never run, so that no resolver forwards their names.
-type NetworkNames map[string][]string
+// NetworkNames holds the names, aliases and host names of a host's containers, by network and then by Compose
+// project. Both keys are as in Container. Unlike the service catalog, it includes the containers that are stopped or
+// have never run, so that no resolver forwards their names, or answers them with the containers of another project.
+type NetworkNames map[string]map[string][]string
 
-// short returns the distinct short names, in lower case and sorted, and how many of them exceed maxNamesSize.
-func (n NetworkNames) short() (short NetworkNames, omitted int) {
-	short, size := NetworkNames{}, 0
-	for _, network := range slices.Sorted(maps.Keys(n)) {
-		names := map[string]bool{}
-		for _, name := range n[network] {
-			if name = strings.ToLower(name); isShortName(name) {
-				names[name] = true
-			}
-		}
-		for _, name := range slices.Sorted(maps.Keys(names)) {
-			if size += len(name) + len(`"",`); size > maxNamesSize {
-				omitted++
-			} else {
-				short[network] = append(short[network], name)
-			}
-		}
+// Add appends names to those of a project on a network.
+func (n NetworkNames) Add(network, project string, names ...string) {
+	if n[network] == nil {
+		n[network] = map[string][]string{}
 	}
-	return short, omitted
+	n[network][project] = append(n[network][project], names...)
 }
 
-// hasName reports whether h or one of its peers has a container with that short name on the network.
-func (h Host) hasName(name, network string) bool {
-	has := func(h Host) bool {
-		_, found := slices.BinarySearch(h.Names[network], name)
-		return found
+// announced returns the distinct names that resolvers need, in lower case, and how many of them exceed
+// maxNamesSize. It omits the longest, which are mostly those that an engine has generated.
+func (n NetworkNames) announced() (announced NetworkNames, omitted int) {
+	type entry struct {
+		name string
+		scope
 	}
-	return has(h) || slices.ContainsFunc(h.admitted, has)
+	entries := map[entry]bool{}
+	for network, projects := range n {
+		for project, names := range projects {
+			for _, name := range names {
+				name = strings.ToLower(name)
+				if project != "" && isChosenName(name) || network != "" && isShortName(name) {
+					entries[entry{name, scope{network, strings.ToLower(project)}}] = true
+				}
+			}
+		}
+	}
+	shortestFirst := slices.SortedFunc(maps.Keys(entries), func(a, b entry) int {
+		return cmp.Or(len(a.name)-len(b.name), cmp.Compare(a.name, b.name), cmp.Compare(a.network, b.network), cmp.Compare(a.project, b.project))
+	})
+	announced, size := NetworkNames{}, 0
+	for i, e := range shortestFirst {
+		if announced[e.network][e.project] == nil {
+			size += len(e.network) + len(e.project) + len(`"":{"":[]},`)
+		}
+		size += len(e.name) + len(`"",`)
+		if size > maxNamesSize {
+			return announced, len(shortestFirst) - i
+		}
+		announced.Add(e.network, e.project, e.name)
+	}
+	return announced, 0
+}
+
+// nameOwners holds, for each name that a host announces, the distinct scopes that have a container
+// with that name, whether it runs or not. A map is never modified.
+type nameOwners map[string][]scope
+
+func ownersOf(hosts ...Host) nameOwners {
+	owners := nameOwners{}
+	for _, h := range hosts {
+		for network, projects := range h.Names {
+			for project, names := range projects {
+				for _, name := range names {
+					if s := (scope{network, project}); !slices.Contains(owners[name], s) {
+						owners[name] = append(owners[name], s)
+					}
+				}
+			}
+		}
+	}
+	return owners
+}
+
+// onNetwork reports whether a container on the network has the name.
+func (o nameOwners) onNetwork(name, network string) bool {
+	return slices.ContainsFunc(o[name], func(s scope) bool { return s.network == network })
+}
+
+// belongsToProject reports whether the project that a prefers has a container with the name, on one of a's networks.
+func (o nameOwners) belongsToProject(name string, a asker) bool {
+	project := a.preferredProject(name)
+	return project != "" && slices.ContainsFunc(o[strings.TrimSuffix(name, qualifiedName("", project))], func(s scope) bool {
+		return s.project == project && slices.Contains(a.networks, s.network)
+	})
+}
+
+// updateOwners passes the names of this host and its peers to the resolver. d.mu must be held.
+func (d *daemon) updateOwners() {
+	d.askers.owners.Store(new(ownersOf(append(peersOf(d.state.Host, d.admitted), Host{Names: d.currentNames()})...)))
 }
 
 // currentNames returns the value for Host.Names: that of the previous run, until the runtime has answered. d.mu must be held.
@@ -65,26 +119,23 @@ func (d *daemon) listNames(ctx context.Context) (err error) {
 		return nil
 	}
 	defer func() { d.report(ctx, "container names", err) }()
-	var networks []string
-	for _, b := range d.self().Named.Networks {
-		networks = append(networks, b.Name)
+	all, err := d.Runtime.Names(ctx, d.self().Segments())
+	if err != nil {
+		return err
 	}
-	var all NetworkNames
-	if len(networks) > 0 {
-		if all, err = d.Runtime.Names(ctx, networks); err != nil {
-			return err
-		}
-	}
-	names, omitted := all.short()
+	names, omitted := all.announced()
 	d.mu.Lock()
-	changed := d.names == nil || !maps.EqualFunc(d.names, names, slices.Equal)
-	d.names = names
+	changed := !reflect.DeepEqual(d.names, names)
+	if changed {
+		d.names = names
+		d.updateOwners()
+	}
 	d.mu.Unlock()
 	if !changed {
 		return nil
 	}
 	if omitted > 0 {
-		d.Logger.Warn("too many container names to announce; remove stopped containers, or DNS queries for them may be forwarded", "omitted", omitted)
+		d.Logger.Warn("too many container names to announce; remove stopped containers, or their names may resolve to other containers or machines", "omitted", omitted)
 	}
 	wait.Notify(d.announcement)
 	return nil

@@ -26,18 +26,20 @@ const (
 type ownNames map[string]int64
 
 type storedOwnNames struct {
-	Format int           `json:"format"`
-	Names  ownNames      `json:"names"`
-	Claims []storedClaim `json:"claims"`
+	Format int      `json:"format"`
+	Names  ownNames `json:"names"`
 }
 
 // generatedName matches the ID that an engine gives each container as its host name.
 var generatedName = regexp.MustCompile(`^[0-9a-f]{12}$`)
 
-// isShortName reports whether a container's name, in lower case, is one that its network keeps from being forwarded.
-func isShortName(name string) bool {
-	return name != "" && name != "localhost" && !strings.Contains(name, ".") && !generatedName.MatchString(name)
+// isChosenName reports whether a container's name, in lower case, is one by which other containers may know it.
+func isChosenName(name string) bool {
+	return name != "" && name != "localhost" && !generatedName.MatchString(name)
 }
+
+// isShortName reports whether a container's name, in lower case, is one that its network keeps from being forwarded.
+func isShortName(name string) bool { return isChosenName(name) && !strings.Contains(name, ".") }
 
 // update returns the names of x, and the recent ones of o.
 func (o ownNames) update(x *aliasIndex, now time.Time) ownNames {
@@ -62,11 +64,11 @@ func (o ownNames) update(x *aliasIndex, now time.Time) ownNames {
 }
 
 // isOwn reports whether NAME or NAME.NETWORK belongs to one of the networks.
-func (c *catalogCopy) isOwn(name string, networks []string) bool {
+func (x aliasIndex) isOwn(name string, networks []string) bool {
 	short, suffix, dotted := strings.Cut(name, ".")
 	return slices.ContainsFunc(networks, func(network string) bool {
-		_, seen := c.aliases.Load().own[short+"."+network]
-		return (!dotted || suffix == network) && (seen || c.askers.self().hasName(short, network))
+		_, seen := x.own[short+"."+network]
+		return network != "" && (!dotted || suffix == network) && (seen || x.owners.onNetwork(short, network))
 	})
 }
 

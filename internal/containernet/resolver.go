@@ -140,8 +140,9 @@ func (c *catalogCopy) follow(ctx context.Context, catalog client.ServiceCatalog)
 		if err != nil {
 			index = 0
 		} else if result.Index == index {
-			c.reindex(instances) // reservations expire
+			c.reindex(instances) // former names expire
 		} else {
+			c.askers.awaitOwners(ctx)
 			index, instances = result.Index, result.Instances
 			c.replace(result)
 		}
@@ -160,9 +161,17 @@ func (c *catalogCopy) replace(all client.ServiceResult) {
 // reindex replaces the alias index. It must not be called concurrently.
 func (c *catalogCopy) reindex(instances []client.ServiceInstance) {
 	x := newAliasIndex(instances)
-	x.reserve(c.aliases.Load().claims, time.Now())
 	x.own = c.aliases.Load().own.update(&x, time.Now())
 	c.aliases.Store(&x)
+}
+
+// index returns the alias index, with the current owners of the names.
+func (c *catalogCopy) index() aliasIndex {
+	x := *c.aliases.Load()
+	if owners := c.askers.owners.Load(); owners != nil {
+		x.owners = *owners
+	}
+	return x
 }
 
 // identify returns who has the address, according to the runtime or else the catalog.
@@ -186,7 +195,7 @@ func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context
 	if !c.askers.outside(from) {
 		return c.awaitAsker(name, from)
 	}
-	if x := c.aliases.Load(); len(x.scopesOf(name)) == 0 && !x.services[name] && qualifierOf(name) == "" && !strings.HasSuffix(name, c.domain) {
+	if x := c.index(); len(x.scopesOf(name)) == 0 && !x.stoppedInProject(name) && !x.services[name] && qualifierOf(name) == "" && !strings.HasSuffix(name, c.domain) {
 		return nil
 	}
 	// The container may have just started, and also be on one of meshkv's networks. It needs its routes
@@ -200,7 +209,7 @@ func (c *catalogCopy) prepare(name string, from netip.Addr) func(context.Context
 
 func (c *catalogCopy) awaitAsker(name string, from netip.Addr) func(context.Context) bool {
 	network, _ := c.askers.networkOf(from)
-	x := c.aliases.Load()
+	x := c.index()
 	// Whether an unknown short name is forwarded depends on the asker's other networks and its dependencies.
 	unknown := network != "" && len(x.scopes[name]) == 0 && !strings.Contains(name, ".") && name != probeName
 	if !x.dependsOnAsker(name, network) && !unknown && !c.internal(network) || c.askers.current(from) {
@@ -209,23 +218,26 @@ func (c *catalogCopy) awaitAsker(name string, from netip.Addr) func(context.Cont
 	return func(ctx context.Context) bool {
 		c.askers.await(ctx, from)
 		a, known := c.identify(from)
-		return known || len(projectsOf(c.aliases.Load().lookup(name, a))) <= 1
+		x := c.index()
+		found := x.lookup(name, a)
+		mayBeStopped := x.stoppedInProject(name) && (len(found) > 0 || x.services[name])
+		return known || len(projectsOf(found)) <= 1 && !mayBeStopped
 	}
 }
 
 func (c *catalogCopy) aliased(name string, from netip.Addr) []client.ServiceInstance {
 	if from == c.gateway {
-		return c.usable(c.aliases.Load().lookupOnHost(name))
+		return c.usable(c.index().lookupOnHost(name))
 	}
 	a, _ := c.identify(from)
-	return c.usable(c.aliases.Load().lookup(name, a))
+	return c.usable(c.index().lookup(name, a))
 }
 
 // generated reports whether the asker gets a name only as NAME.NETWORK, and not as an alias that a user has chosen.
 func (c *catalogCopy) generated(name string, from netip.Addr) bool {
 	a, _ := c.identify(from)
 	_, network := cutNetwork(name)
-	return network != "" && slices.Contains(a.networks, network) && len(c.aliases.Load().lookupExact(name, a)) == 0
+	return network != "" && slices.Contains(a.networks, network) && len(c.index().lookupExact(name, a)) == 0
 }
 
 // usable omits the instances to which a name should not lead.
@@ -240,7 +252,7 @@ func (c *catalogCopy) internal(network string) bool {
 // exclusive reports whether a name can only mean containers, and so is not forwarded.
 func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
 	a, _ := c.identify(from)
-	x, shared := c.aliases.Load(), slices.Contains(a.networks, "")
+	x, shared := c.index(), slices.Contains(a.networks, "")
 	switch {
 	case strings.HasSuffix(name, "."+NetworkName):
 		return true
@@ -249,11 +261,11 @@ func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
 	case len(a.networks) == 0:
 		return false
 	case name == "" || strings.Contains(name, "."):
-		return c.isOwn(name, a.networks) && !mayBePublic(name)
-	case c.latest.Load() == nil || x.reserved(name, a):
+		return x.isOwn(name, a.networks) && !mayBePublic(name)
+	case c.latest.Load() == nil || x.owners.belongsToProject(name, a):
 		return true
 	}
-	own := c.isOwn(name, a.networks) || a.networks[0] != "" && slices.Contains(a.dependsOn, name)
+	own := x.isOwn(name, a.networks) || a.networks[0] != "" && slices.Contains(a.dependsOn, name)
 	return own && !(shared && x.services[name])
 }
 

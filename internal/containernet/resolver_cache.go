@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -34,25 +32,16 @@ func CatalogCachePath(dir string, h Host) string {
 	return filepath.Join(dir, fmt.Sprintf("catalog.%v.json", h.TunnelAddr()))
 }
 
-// restoreNames reads the names that the previous run has saved. Reservations survive a reboot, but not a
-// restart of the daemon, which is how an operator ends them.
-func (r Resolver) restoreNames(h Host, c *catalogCopy) {
+// restore fills c from the agent, or else from the files of the previous run.
+func (r Resolver) restore(ctx context.Context, h Host, c *catalogCopy) {
 	var own storedOwnNames
 	if err := readJSON(filepath.Join(r.Dir, ownNamesFile), ownNamesFormat, &own); err != nil {
 		r.Logger.Warn("cannot read the names of the networks", "err", err)
 	}
-	if _, err := os.Stat(CatalogCachePath(r.CacheDir, h)); err == nil { // the host has not rebooted
-		own.Claims = slices.DeleteFunc(own.Claims, func(s storedClaim) bool { return s.Stopped != 0 })
-	}
-	c.aliases.Store(&aliasIndex{own: own.Names, claims: claimsOf(own.Claims)})
-}
-
-// restore fills c from the agent, or else from the files of the previous run.
-func (r Resolver) restore(ctx context.Context, h Host, c *catalogCopy) {
-	r.restoreNames(h, c)
+	c.aliases.Store(&aliasIndex{own: own.Names})
 	ctx, cancel := context.WithTimeout(ctx, firstCopyTimeout)
 	defer cancel()
-	if result, err := r.Catalog.Instances(ctx, nil); err == nil {
+	if result, err := r.Catalog.Instances(ctx, nil); err == nil && c.askers.awaitOwners(ctx) {
 		c.replace(result)
 		return
 	}
@@ -79,9 +68,9 @@ func (r Resolver) save(ctx context.Context, h Host, c *catalogCopy) {
 			continue
 		}
 		err := writeJSON(CatalogCachePath(r.CacheDir, h), cache)
-		if x := c.aliases.Load(); failing || !maps.Equal(x.own, saved.own) || !maps.Equal(x.claims, saved.claims) {
+		if x := c.aliases.Load(); failing || !maps.Equal(x.own, saved.own) {
 			saved = x
-			err = errors.Join(err, writeJSON(filepath.Join(r.Dir, ownNamesFile), storedOwnNames{ownNamesFormat, x.own, x.claims.stored()}))
+			err = errors.Join(err, writeJSON(filepath.Join(r.Dir, ownNamesFile), storedOwnNames{ownNamesFormat, x.own}))
 		}
 		if err != nil && !failing {
 			r.Logger.Warn("cannot save the names for the next start", "err", err)

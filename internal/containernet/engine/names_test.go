@@ -4,19 +4,21 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"slices"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/meshkv/meshkv/internal/containernet"
 )
 
 // A stuckEngine has the containers stuck, whose inspection hangs, and web.
 type stuckEngine struct{}
 
 func (stuckEngine) RoundTrip(r *http.Request) (*http.Response, error) {
-	const settings = `"NetworkSettings":{"Networks":{"shop":{}}}`
-	body := `[{"Id":"stuck","Names":["/stuck"],` + settings + `},{"Id":"web","Names":["/web"],` + settings + `}]`
+	const settings = `"NetworkSettings":{"Networks":{"shop":{},"meshkv":{}}}`
+	body := `[{"Id":"stuck","Names":["/stuck"],` + settings + `},{"Id":"web","Names":["/web"],"Labels":{"com.docker.compose.project":"app"},` + settings + `}]`
 	switch r.URL.Path {
 	case "/containers/stuck/json":
 		<-r.Context().Done()
@@ -32,8 +34,9 @@ func TestNamesSurviveAHangingInspection(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		e := &engine{http: &http.Client{Transport: stuckEngine{}}}
-		names, err := e.Names(ctx, []string{"shop"})
-		if want := []string{"stuck", "web", "www"}; err != nil || !slices.Equal(names["shop"], want) {
+		names, err := e.Names(ctx, []containernet.Segment{{Name: "shop"}, {Name: containernet.NetworkName}})
+		want := containernet.NetworkNames{"shop": {"": {"stuck"}, "app": {"web", "www"}}, "": {"": nil, "app": {"www"}}}
+		if err != nil || !reflect.DeepEqual(names, want) {
 			t.Errorf("got %v (%v), want %v", names, err, want)
 		}
 	})
