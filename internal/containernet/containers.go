@@ -9,12 +9,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
 // A Container is a running container on one network, as its runtime describes it. A container
 // on several networks has one such entry for each.
 type Container struct {
+	ID         string // empty with CNI
 	Name       string
 	Network    string // empty for the shared network
 	Addr       netip.Addr
@@ -97,10 +99,10 @@ func (d *daemon) followRuntime(ctx context.Context) {
 		})
 	})
 	wg.Go(func() { repeat(ctx, allNames, auditInterval, d.listNames) }) // stopped containers must not delay the running ones
-	published := make(chan struct{}, 1)
-	wg.Go(func() { d.endQuarantine(ctx, published) })
+	recheck := time.AfterFunc(runtimeInterval, func() { wait.Notify(names) })
+	defer recheck.Stop()
 	wg.Go(func() {
-		repeat(ctx, names, runtimeInterval, func(ctx context.Context) error { return d.syncNames(ctx, published) })
+		repeat(ctx, names, runtimeInterval, func(ctx context.Context) error { return d.syncNames(ctx, recheck) })
 	})
 	relist := time.AfterFunc(relistDelay, func() {
 		wait.Notify(listing)
@@ -127,6 +129,7 @@ func (d *daemon) listContainers(ctx context.Context) error {
 	generation := d.askers.generation()
 	containers, err := runningContainers(ctx, d.Options, d.self())
 	answered := err == nil
+	d.noteOccupants(containers, answered)
 	if answered {
 		err = d.listInternalSubnets(ctx)
 	}
@@ -140,7 +143,6 @@ func (d *daemon) listContainers(ctx context.Context) error {
 		_ = d.routeContainers(ctx) // it reports its error, and its own task retries
 	}
 	d.askers.update(generation, containers, answered)
-	d.quarantine.release(containers)
 	wait.Notify(d.isolation)
 	wait.Notify(d.containerRoutes) // they depend on the published ports
 	return err
@@ -154,30 +156,27 @@ func (d *daemon) listInternalSubnets(ctx context.Context) error {
 	return err
 }
 
-// syncNames publishes the names of the containers, and then notifies published.
-func (d *daemon) syncNames(ctx context.Context, published chan<- struct{}) (err error) {
-	if containers, ok := d.askers.listed(); !ok {
-		err = d.withdrawStopped(ctx)
-	} else if err = publishNames(ctx, d.Catalog, containers, d.Logger); err == nil {
-		wait.Notify(published)
-		err = d.savePublished(containers)
-	} else if d.namesCorrected(ctx) {
-		wait.Notify(published)
+// syncNames publishes the names of the containers. The timer calls it again.
+func (d *daemon) syncNames(ctx context.Context, recheck *time.Timer) error {
+	registered, err := registeredContainers(ctx, d.Catalog)
+	containers, answered := d.askers.listed() // after the call, which may have waited for the agent
+	if err == nil && answered {
+		d.scheduleClosure(d.quarantine.notePublishing(containers, time.Now()))
+		err = replaceNames(ctx, d.Catalog, registered, containers, d.Logger)
+	} else if err == nil {
+		err = d.withdrawStopped(ctx, registered)
 	}
+	err = errors.Join(err, d.savePublished())
 	d.report(ctx, "names", err)
-	return err
+	return errors.Join(err, d.reviewQuarantine(ctx, recheck))
 }
 
 // withdrawStopped deregisters the containers that have left the bridge, while the runtime
 // does not answer. The others keep their names: they outlive podman's service, and a
 // Docker daemon with live-restore.
-func (d *daemon) withdrawStopped(ctx context.Context) error {
+func (d *daemon) withdrawStopped(ctx context.Context, registered map[string]client.ServiceInstance) error {
 	attached, complete, err := d.Bridge.Attachments(d.self())
 	if !complete {
-		return err
-	}
-	registered, err := registeredContainers(ctx, d.Catalog)
-	if err != nil {
 		return err
 	}
 	for id, i := range registered {

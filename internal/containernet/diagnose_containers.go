@@ -95,7 +95,7 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 		x := newAliasIndex(all.Instances)
 		r.Notes = append(r.Notes, nameNotes(containers, x)...)
 		hosts, _ := Hosts(ctx, o.Cluster) // Examine has just read them
-		r.Notes = append(r.Notes, stoppedNotes(containers, x, hosts)...)
+		r.Notes = append(r.Notes, stoppedNotes(containers, x, hosts, p.self.Runtime)...)
 		if p.self.Runtime == Docker {
 			r.Notes = append(r.Notes, shadowNotes(containers, x)...)
 		}
@@ -170,20 +170,29 @@ func nameNotes(local []Container, x aliasIndex) (notes []string) {
 	return slices.Compact(notes)
 }
 
-// stoppedNotes describes the stopped containers that keep local ones from resolving another container with that name.
-func stoppedNotes(local []Container, x aliasIndex, hosts []Host) (notes []string) {
-	askers := map[scope]bool{}
+// stoppedNotes describes the stopped containers of the local projects whose name another container has too.
+func stoppedNotes(local []Container, x aliasIndex, hosts []Host, runtime string) (notes []string) {
+	projects, localNames := map[scope]bool{}, map[scopedName]bool{}
 	for _, c := range local {
-		askers[scope{c.Network, strings.ToLower(c.Project)}] = c.Project != ""
+		if c.Project != "" {
+			projects[scope{c.Network, strings.ToLower(c.Project)}] = true
+		}
+		for _, name := range append(slices.Clip(c.Aliases), c.Name) {
+			localNames[scopedName{c.Network, strings.ToLower(name)}] = true
+		}
 	}
-	for s, inProject := range askers {
+	for s := range projects {
 		for _, h := range hosts {
 			for _, name := range h.Names[s.network][s.project] {
-				taken := len(x.named[scopedName{s.network, name}]) > 0 || s.network == "" && x.services[name]
-				if inProject && taken && len(x.ofProject(name, s)) == 0 {
-					notes = append(notes, fmt.Sprintf("the %s of the project %s is stopped on %s, so meshkv does not answer that project with the other %[1]s on the network %[4]s; start the container, or remove it if the service has moved",
-						name, s.project, h.Name, cmp.Or(s.network, NetworkName)))
+				key := scopedName{s.network, name}
+				if len(x.ofProject(name, s)) > 0 || len(x.named[key]) == 0 && (s.network != "" || !x.services[name]) {
+					continue
 				}
+				effect := fmt.Sprintf("so the project does not resolve the other %s; start the container, or remove it if the service has moved", name)
+				if runtime == Docker && localNames[key] {
+					effect = fmt.Sprintf("and Docker answers with the other %s on this host; give each project its own network, or use %s", name, qualifiedName(name, s.project))
+				}
+				notes = append(notes, fmt.Sprintf("on the network %s, the %s of the project %s is stopped on %s, %s", cmp.Or(s.network, NetworkName), name, s.project, h.Name, effect))
 			}
 		}
 	}

@@ -92,10 +92,15 @@ func withoutStarting(instances []client.ServiceInstance) []client.ServiceInstanc
 // given ones. The registrations are persistent, so names outlive restarts of the daemon
 // and of the agent.
 func publishNames(ctx context.Context, catalog client.ServiceCatalog, containers []Container, log *slog.Logger) error {
-	stale, err := registeredContainers(ctx, catalog)
+	registered, err := registeredContainers(ctx, catalog)
 	if err != nil {
 		return err
 	}
+	return replaceNames(ctx, catalog, registered, containers, log)
+}
+
+// replaceNames is publishNames for a caller that has the result of registeredContainers, which it modifies.
+func replaceNames(ctx context.Context, catalog client.ServiceCatalog, stale map[string]client.ServiceInstance, containers []Container, log *slog.Logger) error {
 	var errs []error
 	for _, c := range containers {
 		s := c.service()

@@ -76,10 +76,20 @@ func TestNamesStayWithTheirProject(t *testing.T) {
 			if strings.Join(got, ",") != test.want {
 				t.Errorf("got %q, want %s", got, test.want)
 			}
-			if notes := stoppedNotes(web, c.index(), []Host{h}); strings.Contains(fmt.Sprint(notes), "the db of the project shop is stopped on home") != test.noted {
+			if notes := stoppedNotes(web, c.index(), []Host{h}, Docker); strings.Contains(fmt.Sprint(notes), "the db of the project shop is stopped on home, so") != test.noted {
 				t.Errorf("got the notes %q", notes)
 			}
 		})
+	}
+}
+
+func TestDockerAnswersForAStoppedContainer(t *testing.T) {
+	other := Container{Name: "other", Project: "wiki", Addr: netip.MustParseAddr("10.42.0.2"), Aliases: []string{"db"}}
+	x, hosts := newAliasIndex([]client.ServiceInstance{{Service: other.service()}}), []Host{hostWith(Container{Project: "shop", Aliases: other.Aliases})}
+	for runtime, want := range map[string]string{Docker: "Docker answers with the other db", Podman: "does not resolve the other db"} {
+		if notes := stoppedNotes([]Container{{Name: "web", Project: "shop"}, other}, x, hosts, runtime); len(notes) != 1 || !strings.Contains(notes[0], want) {
+			t.Errorf("with %s, got the notes %q, want %q", runtime, notes, want)
+		}
 	}
 }
 
@@ -217,7 +227,8 @@ func (m *nameModel) check(exact bool) error {
 		var reached, want []string
 		for _, addr := range m.lookup("db", from) {
 			c := m.at(addr)
-			if c == nil || c.host != from.host && slices.Contains(c.host.quarantined(), addr) {
+			// A host without its agent answers from a cache, of which it can correct only its own containers.
+			if c == nil || c.host != from.host && (!from.host.Running() || slices.Contains(c.host.quarantined(), addr)) {
 				continue
 			}
 			if reached = append(reached, c.Name); c.Aliases[0] != "db" {
@@ -235,12 +246,7 @@ func (m *nameModel) check(exact bool) error {
 	return nil
 }
 
-func (h *testHost) quarantined() (addrs []netip.Addr) {
-	h.runtime.with(func() { addrs = h.runtime.quarantined })
-	return addrs
-}
-
-// Containers of several projects come and go while daemons restart.
+// Containers of several projects come and go while daemons restart, and one host loses its agent.
 func TestRandomContainers(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		random, hosts := rand.New(rand.NewPCG(tier.Seed(t), 0)), newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
@@ -253,7 +259,7 @@ func TestRandomContainers(t *testing.T) {
 		awaitNetworks(t, hosts, "apps")
 		pick := func(from ...string) string { return from[random.IntN(len(from))] }
 		for i := range 150 {
-			h, step := hosts[random.IntN(len(hosts))], pick("toggle", "toggle", "toggle", "replace", "replace", "daemon")
+			h, step := hosts[random.IntN(len(hosts))], pick("toggle", "toggle", "toggle", "replace", "replace", "daemon", "agent")
 			if len(m.containers) < 8 {
 				m.containers, step = slices.Insert(m.containers, 0, &modelContainer{host: h}), "create"
 			} else {
@@ -265,6 +271,12 @@ func TestRandomContainers(t *testing.T) {
 			case step == "daemon":
 				h.kill()
 				h.runDaemon()
+			case step == "agent" && hosts[1].Running():
+				hosts[1].Crash()
+			case step == "agent":
+				hosts[1].Start()
+				nodetest.AwaitNil(t, func() error { return m.check(true) })
+				nodetest.Settle(2 * callTimeout)
 			case step == "toggle" && target.Addr.IsValid():
 				target.Addr = netip.Addr{}
 			case step == "toggle":
@@ -279,7 +291,7 @@ func TestRandomContainers(t *testing.T) {
 			t.Logf("step %d: %s on %s: %s %v", i, step, h.Name(), target.Name, target.Addr)
 			m.apply(h)
 			nodetest.Settle(time.Second)
-			must(t, m.check(true))
+			must(t, m.check(hosts[1].Running()))
 		}
 	})
 }

@@ -78,11 +78,16 @@ func (d *daemon) maintainIsolation(ctx context.Context, installed chan<- struct{
 			d.Logger.Warn("cannot stop redirecting DNS queries", "err", err)
 		}
 	}()
-	var last ruleInputs // zero if the rules need a repair
+	var last ruleInputs     // zero if the rules need a repair
+	var closed []netip.Addr // as last logged
 	var retry <-chan time.Time
 	for attempted := sync.OnceFunc(func() { close(installed) }); ; {
 		self := d.self()
-		self.Quarantined = d.quarantine.addresses()
+		self.Quarantined = d.quarantine.closed(time.Now())
+		if !slices.Equal(self.Quarantined, closed) {
+			closed = self.Quarantined
+			d.Logger.Info("changed the addresses that are closed to other hosts until the agent has corrected their names", "addrs", closed)
+		}
 		inputs := ruleInputs{self.NamedSegments(), self.Blocks(), self.AllowedRoutes(), self.Quarantined, self.Device(), self.Interface}
 		if !reflect.DeepEqual(inputs, last) && d.isolate(ctx, self, inputs.segments) != nil {
 			retry = time.After(repairInterval)

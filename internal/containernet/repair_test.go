@@ -2,8 +2,6 @@ package containernet
 
 import (
 	"errors"
-	"net/netip"
-	"slices"
 	"testing"
 	"time"
 
@@ -27,34 +25,6 @@ func TestRepairsFollowEvents(t *testing.T) {
 		if idle != 1 || single != 1 || storm > repairBurst+10 {
 			t.Errorf("got %d repairs in an idle minute, %d after one event, and %d in a storm", idle, single, storm)
 		}
-	})
-}
-
-func TestSwappedAddressesAreQuarantined(t *testing.T) {
-	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
-		first := b.record().Gateway().Next()
-		site, admin, db := Container{Name: "site", Addr: first}, Container{Name: "admin", Addr: first.Next()}, Container{Name: "db", Addr: first.Next().Next()}
-		b.runtime.set(site, admin, db)
-		a.awaitName("db", db.Addr)
-		b.powerOff()
-		site.Addr, admin.Addr = admin.Addr, site.Addr
-		b.runtime.set(site, admin, db)
-		expect := func(want ...netip.Addr) {
-			t.Helper()
-			nodetest.Settle(20 * time.Second)
-			b.runtime.with(func() {
-				if !slices.Equal(b.runtime.quarantined, want) {
-					t.Errorf("%v are quarantined, want %v", b.runtime.quarantined, want)
-				}
-			})
-		}
-		b.runDaemon()
-		expect(admin.Addr, site.Addr)
-		expect() // although the agent is still down
-		b.kill()
-		b.run()
-		a.awaitName("site", site.Addr)
-		expect()
 	})
 }
 

@@ -56,6 +56,47 @@ func TestNamesBesideTheLAN(t *testing.T) {
 	}
 }
 
+func TestStoppedContainerKeepsItsNameInItsProject(t *testing.T) {
+	a, b := newPair(t, containernet.Docker, containernet.Podman)
+	createNetwork("apps", a, b)
+	for _, network := range []string{"apps", "meshkv"} {
+		start := func(h *host, project, service string) string {
+			name := project + "-" + service + "-" + network
+			h.runScript(name, idle, "--network", network, "--network-alias", service, "--label", "com.docker.compose.project="+project)
+			return name
+		}
+		web, own, other := start(a, "shop", "web"), start(b, "shop", "db"), start(b, "blog", "db")
+		a.awaitLookup(web, "db.blog.meshkv", b.adopt(other, network).addr.String())
+		a.daemon.stop(syscall.SIGTERM)
+		b.run("podman", "stop", own)
+		a.startDaemon()
+		a.awaitLookup(web, "db", "NXDOMAIN")
+		a.awaitOutput("the db of the project shop is stopped on h2", "meshkv", "net", "status")
+		b.run("podman", "rm", own)
+		a.awaitLookup(web, "db", b.adopt(other, network).addr.String())
+	}
+}
+
+func TestReusedAddressIsClosedWithoutTheAgent(t *testing.T) {
+	a, b := newPair(t, containernet.Podman, containernet.Docker)
+	createNetwork("apps", a, b)
+	a.runScript("web", idle, "--network", "apps")
+	b.runScript("db", idle, "--network", "apps")
+	addr := b.adopt("db", "apps").addr
+	a.awaitPing("web", "db", pingReplied)
+	b.agent.stop(syscall.SIGKILL)
+	b.run("docker", "restart", "db")
+	a.awaitPing("web", "db", pingReplied)
+
+	b.run("docker", "stop", "db")
+	b.runScript("stranger", idle, "--network", "apps", "--ip", addr.String())
+	a.awaitOutput("100% packet loss", "podman", "exec", "web", "/bin/busybox", "ping", "-c", "1", "-W", "2", "db")
+	b.awaitPing("stranger", "web", pingReplied)
+	b.startAgent()
+	a.awaitPing("web", "stranger", pingReplied)
+	a.awaitLookup("web", "db", "NXDOMAIN")
+}
+
 func TestNoQueryLeavesAtBoot(t *testing.T) {
 	other, h := newPair(t, containernet.CNI, containernet.CNI)
 	createNetwork("shop", other, h)

@@ -113,7 +113,7 @@ func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]contain
 		}
 		for _, s := range joined {
 			containers = append(containers, containernet.Container{
-				Name: l.name(), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
+				ID: l.ID, Name: l.name(), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
 				Aliases:   append(details.NetworkSettings.Networks[s.Name].Aliases, details.Config.Hostname),
 				Unhealthy: details.State.Paused || details.State.Health.Status == "unhealthy", ResolvConf: details.ResolvConfPath,
 				Starting: l.Labels[containernet.WaitHealthyLabel] == "true" && details.State.Health.Status == "starting", Ports: details.NetworkSettings.published(),

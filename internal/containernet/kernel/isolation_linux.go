@@ -167,8 +167,8 @@ func (k linux) OnEngineBridge(h containernet.Host, addr netip.Addr) bool {
 
 func isolationTable(h containernet.Host, guarded []netip.Prefix) table {
 	var forward []string
-	for _, addr := range h.Quarantined {
-		forward = append(forward, fmt.Sprintf("-d %v/32 -i %s -m conntrack --ctstate NEW -j DROP", addr, tunnels))
+	for _, addr := range h.Quarantined { // not only new connections: a flow of UDP packets outlasts its container
+		forward = append(forward, fmt.Sprintf("-d %v/32 -i %s -m conntrack --ctdir ORIGINAL -j DROP", addr, tunnels))
 	}
 	return table{"mangle", []chain{{"FORWARD", append(forward, separationRules(h)...)}, {"POSTROUTING", clearTextRules(h, guarded)}}}
 }
