@@ -46,7 +46,7 @@ func TestSwappedAddressesAreQuarantined(t *testing.T) {
 func TestAddressIsClosedWhileItsNameCannotBeWithdrawn(t *testing.T) {
 	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
 		addr := b.record().Gateway().Next()
-		db, stranger := Container{ID: "1", Name: "db", Addr: addr}, Container{ID: "2", Name: "stranger", Addr: addr}
+		db, mail := Container{ID: "1", Name: "db", Addr: addr}, Container{ID: "2", Name: "mail", Addr: addr}
 		b.runtime.set(db)
 		a.awaitName("db", addr)
 		b.Crash()
@@ -57,17 +57,17 @@ func TestAddressIsClosedWhileItsNameCannotBeWithdrawn(t *testing.T) {
 		}
 		expect([]Container{{ID: db.ID, Name: "renamed", Addr: addr}})
 		expect(nil, addr) // before the engine reuses it
-		expect([]Container{stranger}, addr)
+		expect([]Container{mail}, addr)
 		expect([]Container{{ID: "3", Name: db.Name, Addr: addr}, {Name: "job", Addr: addr.Next()}})
 		expect([]Container{db, {Name: "next job", Addr: addr.Next()}}) // no host knows the first job
 		b.runtime.with(func() { b.runtime.down = true })
 		expect([]Container{db})
 		expect(nil, addr)
-		expect([]Container{stranger}, addr)
+		expect([]Container{mail}, addr)
 		b.runtime.with(func() { b.runtime.down = false })
-		expect([]Container{stranger}, addr)
+		expect([]Container{mail}, addr)
 		b.Start()
-		a.awaitName("stranger", addr)
+		a.awaitName("mail", addr)
 		b.Crash() // within the grace period, so some hosts may know each name
 		b.expectClosed(time.Minute, addr)
 		expect([]Container{db}, addr)
@@ -81,7 +81,7 @@ func TestWorkingAgentNeedsNoQuarantine(t *testing.T) {
 	withTwoHosts(t, func(t *testing.T, a, b *testHost) {
 		addr := b.record().Gateway().Next()
 		b.runtime.with(func() { b.runtime.repairs = 0 })
-		for _, name := range []string{"db", "stranger", "db"} {
+		for _, name := range []string{"db", "mail", "db"} {
 			b.runtime.set(Container{Name: name, Addr: addr})
 			a.awaitName(name, addr)
 			b.expectClosed(time.Second)

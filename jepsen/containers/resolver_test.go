@@ -89,11 +89,11 @@ func TestReusedAddressIsClosedWithoutTheAgent(t *testing.T) {
 	a.awaitPing("web", "db", pingReplied)
 
 	b.run("docker", "stop", "db")
-	b.runScript("stranger", idle, "--network", "apps", "--ip", addr.String())
+	b.runScript("mail", idle, "--network", "apps", "--ip", addr.String())
 	a.awaitOutput("100% packet loss", "podman", "exec", "web", "/bin/busybox", "ping", "-c", "1", "-W", "2", "db")
-	b.awaitPing("stranger", "web", pingReplied)
+	b.awaitPing("mail", "web", pingReplied)
 	b.startAgent()
-	a.awaitPing("web", "stranger", pingReplied)
+	a.awaitPing("web", "mail", pingReplied)
 	a.awaitLookup("web", "db", "NXDOMAIN")
 }
 
