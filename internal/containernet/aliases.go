@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -22,7 +23,8 @@ type aliasIndex struct {
 	askers   map[netip.Addr]asker // by the address of a container
 
 	own    ownNames
-	owners nameOwners // of the hosts' records, which change independently of the catalog
+	owners nameOwners         // of the hosts' records, which change independently of the catalog
+	claims map[string][]claim // as in claimTable
 }
 
 // A scopedName is ALIAS, ALIAS.PROJECT.meshkv or ALIAS.NETWORK.meshkv on one network.
@@ -37,8 +39,9 @@ type scope struct{ network, project string }
 // An asker is the container that has sent a query.
 type asker struct {
 	project   string
-	networks  []string // as in Container; in order of preference
-	dependsOn []string // as in Container
+	networks  []string  // as in Container; in order of preference
+	dependsOn []string  // as in Container
+	created   time.Time // as in Container
 }
 
 func qualifiedName(alias, qualifier string) string {
@@ -46,7 +49,7 @@ func qualifiedName(alias, qualifier string) string {
 }
 
 func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
-	x := aliasIndex{map[scopedName][]client.ServiceInstance{}, map[string][]scope{}, map[string]bool{}, map[netip.Addr]asker{}, nil, nil}
+	x := aliasIndex{named: map[scopedName][]client.ServiceInstance{}, scopes: map[string][]scope{}, services: map[string]bool{}, askers: map[netip.Addr]asker{}}
 	for _, i := range instances {
 		x.services[strings.ToLower(i.Service.Name)] = true
 		c, ok := containerOf(i.Service)
@@ -123,14 +126,14 @@ func (x aliasIndex) ofProject(name string, s scope) []client.ServiceInstance {
 // NAME.NETWORK, as in Docker's own DNS.
 func (x aliasIndex) lookup(name string, a asker) []client.ServiceInstance {
 	found := x.lookupExact(name, a)
-	if short, network := cutNetwork(name); len(found) == 0 && network != "" && slices.Contains(a.networks, network) && !x.owners.belongsToProject(name, a) {
-		return x.lookupExact(short, asker{project: a.project, networks: []string{network}})
+	if short, network := cutNetwork(name); len(found) == 0 && network != "" && slices.Contains(a.networks, network) && !x.belongsToProject(name, a) {
+		return x.lookupExact(short, asker{project: a.project, networks: []string{network}, created: a.created})
 	}
 	return found
 }
 
 // lookupExact returns a's containers with that name: those of the preferred project, or else,
-// unless that project has a stopped one, those with that alias, on the first of its networks that has any.
+// unless that project has a stopped one or a reservation, those with that alias, on the first of its networks that has any.
 // On the shared network it returns none of the latter if a container or service has the name itself,
 // so that a new project cannot divert its clients.
 func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
@@ -139,7 +142,7 @@ func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
 			return own
 		}
 	}
-	if x.owners.belongsToProject(name, a) {
+	if x.belongsToProject(name, a) {
 		return nil
 	}
 	isService := x.services[name] && !strings.Contains(name, ".") // a service with a dot has no short name
@@ -151,12 +154,12 @@ func (x aliasIndex) lookupExact(name string, a asker) []client.ServiceInstance {
 	return nil
 }
 
-// stoppedInProject reports whether a project has containers with the name, also as NAME.NETWORK, of which none runs.
+// stoppedInProject reports whether a project claims the name, also as NAME.NETWORK, but runs no such container.
 func (x aliasIndex) stoppedInProject(name string) bool {
-	stopped := func(name string, s scope) bool { return s.project != "" && !slices.Contains(x.scopes[name], s) }
+	stopped := func(c claim) bool { return !c.expired() && !slices.Contains(x.scopes[c.Name], c.scope()) }
 	short, network := cutNetwork(name)
-	return slices.ContainsFunc(x.owners[name], func(s scope) bool { return stopped(name, s) }) ||
-		network != "" && slices.ContainsFunc(x.owners[short], func(s scope) bool { return s.network == network && stopped(short, s) })
+	return slices.ContainsFunc(x.claims[name], stopped) ||
+		network != "" && slices.ContainsFunc(x.claims[short], func(c claim) bool { return c.Network == network && stopped(c) })
 }
 
 // dependsOnAsker reports whether lookup can have different results for two containers on a network.

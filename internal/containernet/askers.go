@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/wait"
@@ -30,8 +29,8 @@ type Askers struct {
 	route      func(context.Context) error // repairs the containers' routes, and calls noteAttached
 	quarantine quarantine
 
-	owners       atomic.Pointer[nameOwners] // nil until a host has announced names
-	ownersSynced chan struct{}              // closed once owners has the agent's records, and not only stored ones
+	names        claimTable
+	ownersSynced chan struct{} // closed once names has the agent's records, and not only stored ones
 
 	mu         sync.Mutex                  // protects the fields below
 	containers []Container                 // of the last listing that succeeded; never modified
@@ -45,7 +44,10 @@ type Askers struct {
 }
 
 func newAskers(self func() Host) *Askers {
-	return &Askers{self: self, listing: make(chan struct{}, 1), ownersSynced: make(chan struct{}), events: 1, updated: make(chan struct{}), deadlines: map[netip.Addr]time.Time{}}
+	return &Askers{
+		self: self, listing: make(chan struct{}, 1), names: claimTable{changed: make(chan struct{}, 1)}, ownersSynced: make(chan struct{}),
+		events: 1, updated: make(chan struct{}), deadlines: map[netip.Addr]time.Time{},
+	}
 }
 
 // awaitOwners waits for a.ownersSynced, for at most askerTimeout, and reports whether it is closed. With a
@@ -174,7 +176,7 @@ func (a *Askers) identify(addr netip.Addr) (who asker, ok bool) {
 	if slices.Sort(who.networks); who.networks[0] == "" {
 		who.networks = append(who.networks[1:], "")
 	}
-	who.dependsOn = containers[i].DependsOn
+	who.dependsOn, who.created = containers[i].DependsOn, containers[i].Created
 	who.project = strings.ToLower(containers[i].Project)
 	return who, true
 }

@@ -16,7 +16,8 @@ import (
 // A Container is a running container on one network, as its runtime describes it. A container
 // on several networks has one such entry for each.
 type Container struct {
-	ID         string // empty with CNI
+	ID         string    // empty with CNI
+	Created    time.Time // zero if it is unknown
 	Name       string
 	Network    string // empty for the shared network
 	Addr       netip.Addr

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -96,6 +98,10 @@ func (r *Report) probeContainers(ctx context.Context, o ExamineOptions) (*contai
 		r.Notes = append(r.Notes, nameNotes(containers, x)...)
 		hosts, _ := Hosts(ctx, o.Cluster) // Examine has just read them
 		r.Notes = append(r.Notes, stoppedNotes(containers, x, hosts, p.self.Runtime)...)
+		var saved storedOwnNames
+		if o.Running && readJSON(filepath.Join(o.Dir, ownNamesFile), ownNamesFormat, &saved) == nil { // the daemon logs a problem with the file
+			r.Notes = append(r.Notes, reservationNotes(containers, x, saved.Reservations, p.self.Runtime)...)
+		}
 		if p.self.Runtime == Docker {
 			r.Notes = append(r.Notes, shadowNotes(containers, x)...)
 		}
@@ -195,6 +201,46 @@ func stoppedNotes(local []Container, x aliasIndex, hosts []Host, runtime string)
 				notes = append(notes, fmt.Sprintf("on the network %s, the %s of the project %s is stopped on %s, %s", cmp.Or(s.network, NetworkName), name, s.project, h.Name, effect))
 			}
 		}
+	}
+	slices.Sort(notes)
+	return notes
+}
+
+// reservationNotes describes the reservations that keep local containers from resolving another container with that name.
+func reservationNotes(local []Container, x aliasIndex, reservations []claim, runtime string) (notes []string) {
+	for _, r := range reservations {
+		var callers []string
+		dockerAnswers := false
+		for _, c := range local {
+			a := asker{project: strings.ToLower(c.Project)}
+			for _, entry := range local {
+				if entry.Name == c.Name {
+					a.networks = append(a.networks, entry.Network)
+				}
+			}
+			found := x.lookupExact(r.Name, a) // x has no claims
+			own := slices.ContainsFunc(found, func(i client.ServiceInstance) bool { return strings.EqualFold(i.Service.Meta[projectKey], r.Project) })
+			hidden := !own && (len(found) > 0 || x.services[r.Name] && slices.Contains(a.networks, ""))
+			if hidden && r.scope() == (scope{c.Network, a.project}) && r.binds(c.Created) {
+				callers = append(callers, c.Name)
+			}
+			hasName := slices.ContainsFunc(append(slices.Clip(c.Aliases), c.Name), func(name string) bool { return strings.EqualFold(name, r.Name) })
+			dockerAnswers = dockerAnswers || runtime == Docker && c.Network == r.Network && hasName
+		}
+		if len(callers) == 0 {
+			continue
+		}
+		slices.Sort(callers)
+		cause, fix := "was removed", "recreate those containers, or restart 'meshkv net run'"
+		if r.LegacyHost != "" {
+			cause, fix = fmt.Sprintf("was stopped or removed on %s, which has version 0.5", r.LegacyHost), "restart 'meshkv net run'"
+		}
+		effect := fmt.Sprintf("so until %s the other %s is hidden from %s; if the service has moved, %s",
+			r.Lost.Add(reservationTime).UTC().Format(time.RFC3339), r.Name, strings.Join(callers, ", "), fix)
+		if dockerAnswers {
+			effect = fmt.Sprintf("and Docker answers with the other %s on this host; give each project its own network, or use %s", r.Name, qualifiedName(r.Name, r.Project))
+		}
+		notes = append(notes, fmt.Sprintf("on the network %s, the %s of the project %s %s, %s", cmp.Or(r.Network, NetworkName), r.Name, r.Project, cause, effect))
 	}
 	slices.Sort(notes)
 	return notes

@@ -54,8 +54,9 @@ type Host struct {
 	Named              Named  `json:"named,omitzero"`
 	ExtensionSignature []byte `json:"extension_signature,omitempty"` // of the extension, with the certificate of Attestation
 
-	// Names is missing in version 0.5. It is never modified. It is not signed, because it can only withhold DNS answers.
-	Names NetworkNames `json:"names,omitempty"`
+	// Names is nil in version 0.5, and empty on a later host without containers. It is never modified. It is not
+	// signed, because it can only withhold DNS answers.
+	Names NetworkNames `json:"names,omitzero"`
 	// Swarm is missing in version 0.5, and is not signed either.
 	Swarm SwarmInfo `json:"swarm,omitzero"`
 

@@ -87,17 +87,9 @@ func (o nameOwners) onNetwork(name, network string) bool {
 	return slices.ContainsFunc(o[name], func(s scope) bool { return s.network == network })
 }
 
-// belongsToProject reports whether the project that a prefers has a container with the name, on one of a's networks.
-func (o nameOwners) belongsToProject(name string, a asker) bool {
-	project := a.preferredProject(name)
-	return project != "" && slices.ContainsFunc(o[strings.TrimSuffix(name, qualifiedName("", project))], func(s scope) bool {
-		return s.project == project && slices.Contains(a.networks, s.network)
-	})
-}
-
 // updateOwners passes the names of this host and its peers to the resolver. d.mu must be held.
 func (d *daemon) updateOwners() {
-	d.askers.owners.Store(new(ownersOf(append(peersOf(d.state.Host, d.admitted), Host{Names: d.currentNames()})...)))
+	d.askers.names.noteHosts(append(peersOf(d.state.Host, d.admitted), Host{Names: d.currentNames()})...)
 }
 
 // currentNames returns the value for Host.Names: that of the previous run, until the runtime has answered. d.mu must be held.

@@ -67,7 +67,7 @@ func TestNamesStayWithTheirProject(t *testing.T) {
 			c, _, _, _ := testResolver()
 			c.askers.update(c.askers.generation(), web, true)
 			h := hostWith(slices.Concat(test.stopped, test.running)...)
-			c.askers.owners.Store(new(ownersOf(h)))
+			c.askers.names.noteHosts(h)
 			c.register(test.running...)
 			var got []string
 			for _, name := range []string{"db", "db.shop.meshkv", "db.shop", "db.example.com"} {
@@ -99,7 +99,7 @@ func TestFirstLookupOfAStoppedName(t *testing.T) {
 		c, shared, _, _ := testResolver()
 		other := Container{Name: "other", Project: "wiki", Addr: shared(2), Aliases: []string{"db"}}
 		c.register(other)
-		c.askers.owners.Store(new(ownersOf(hostWith(other, Container{Name: "own", Project: "shop", Aliases: other.Aliases}))))
+		c.askers.names.noteHosts(hostWith(other, Container{Name: "own", Project: "shop", Aliases: other.Aliases}))
 		time.AfterFunc(time.Second, func() {
 			c.askers.update(c.askers.generation(), []Container{{Name: "web", Project: "shop", Addr: shared(9)}}, true)
 		})
@@ -140,6 +140,9 @@ func TestLongestNamesAreOmitted(t *testing.T) {
 type modelContainer struct {
 	Container
 	host *testHost
+	// reserved means that its project has had a db since it was created, and since its host's daemon started.
+	// mayBeReserved means that the daemon may believe so, because it has learned of a removal late.
+	reserved, mayBeReserved bool
 }
 
 // A nameModel has the containers of several hosts, whose daemons run the resolver without its sockets.
@@ -208,10 +211,25 @@ func (m *nameModel) apply(h *testHost) {
 	h.runtime.set(running...)
 }
 
+// databases returns the containers with the name db on the network of a container, and those of them that are in its project.
+func (m *nameModel) databases(from *modelContainer) (all, own []*modelContainer) {
+	all = slices.DeleteFunc(slices.Clone(m.containers), func(c *modelContainer) bool { return c.Network != from.Network || c.Aliases[0] != "db" })
+	return all, slices.DeleteFunc(slices.Clone(all), func(c *modelContainer) bool { return from.Project == "" || c.Project != from.Project })
+}
+
+// reserve records which containers have a db in their project. Unless synced is true, their hosts may not know the current state.
+func (m *nameModel) reserve(synced bool) {
+	for _, c := range m.containers {
+		_, own := m.databases(c)
+		c.reserved = c.reserved || synced && len(own) > 0
+		c.mayBeReserved = c.mayBeReserved || !synced && c.Project != ""
+	}
+}
+
 // meaning returns the running containers that db means to a container.
 func (m *nameModel) meaning(from *modelContainer) []*modelContainer {
-	all := slices.DeleteFunc(slices.Clone(m.containers), func(c *modelContainer) bool { return c.Network != from.Network || c.Aliases[0] != "db" })
-	if own := slices.DeleteFunc(slices.Clone(all), func(c *modelContainer) bool { return c.Project != from.Project }); from.Project != "" && len(own) > 0 {
+	all, own := m.databases(from)
+	if len(own) > 0 || from.reserved {
 		all = own
 	}
 	return slices.DeleteFunc(all, func(c *modelContainer) bool { return !c.Addr.IsValid() })
@@ -234,6 +252,9 @@ func (m *nameModel) check(exact bool) error {
 			if reached = append(reached, c.Name); c.Aliases[0] != "db" {
 				return fmt.Errorf("%s reaches %s as db, at %v", from.Name, c.Name, addr)
 			}
+		}
+		if _, own := m.databases(from); len(own) == 0 && len(reached) == 0 && from.mayBeReserved {
+			continue
 		}
 		for _, c := range m.meaning(from) {
 			want = append(want, c.Name)
@@ -271,6 +292,11 @@ func TestRandomContainers(t *testing.T) {
 			case step == "daemon":
 				h.kill()
 				h.runDaemon()
+				for _, c := range m.containers {
+					if c.host == h {
+						c.reserved, c.mayBeReserved = false, false
+					}
+				}
 			case step == "agent" && hosts[1].Running():
 				hosts[1].Crash()
 			case step == "agent":
@@ -283,7 +309,13 @@ func TestRandomContainers(t *testing.T) {
 				m.start(target)
 			default:
 				project, service := pick("shop", "shop", "blog", ""), pick("db", "web")
-				target.Container = Container{Name: fmt.Sprint(project, "-", service, "-", i), Project: project, Network: pick("", "apps"), Aliases: []string{service}}
+				next := Container{Name: fmt.Sprint(project, "-", service, "-", i), Project: project, Network: pick("", "apps"), Aliases: []string{service}}
+				m.containers = m.containers[1:]
+				m.apply(h)
+				nodetest.Settle(time.Second) // a container that is created before the hosts notice the removal counts as older
+				next.Created = time.Now()
+				target = &modelContainer{Container: next, host: h}
+				m.containers = append(m.containers, target)
 				if random.IntN(4) > 0 {
 					m.start(target)
 				}
@@ -291,6 +323,7 @@ func TestRandomContainers(t *testing.T) {
 			t.Logf("step %d: %s on %s: %s %v", i, step, h.Name(), target.Name, target.Addr)
 			m.apply(h)
 			nodetest.Settle(time.Second)
+			m.reserve(hosts[1].Running())
 			must(t, m.check(hosts[1].Running()))
 		}
 	})

@@ -28,6 +28,8 @@ type ownNames map[string]int64
 type storedOwnNames struct {
 	Format int      `json:"format"`
 	Names  ownNames `json:"names"`
+	// Reservations is only for "net status". A restart of the daemon ends them.
+	Reservations []claim `json:"reservations,omitempty"`
 }
 
 // generatedName matches the ID that an engine gives each container as its host name.

@@ -162,15 +162,14 @@ func (c *catalogCopy) replace(all client.ServiceResult) {
 func (c *catalogCopy) reindex(instances []client.ServiceInstance) {
 	x := newAliasIndex(instances)
 	x.own = c.aliases.Load().own.update(&x, time.Now())
+	c.askers.names.noteCatalog(x)
 	c.aliases.Store(&x)
 }
 
-// index returns the alias index, with the current owners of the names.
+// index returns the alias index, with the current owners of the names and their claims.
 func (c *catalogCopy) index() aliasIndex {
 	x := *c.aliases.Load()
-	if owners := c.askers.owners.Load(); owners != nil {
-		x.owners = *owners
-	}
+	x.owners, x.claims = c.askers.names.load()
 	return x
 }
 
@@ -262,7 +261,7 @@ func (c *catalogCopy) exclusive(name string, from netip.Addr) bool {
 		return false
 	case name == "" || strings.Contains(name, "."):
 		return x.isOwn(name, a.networks) && !mayBePublic(name)
-	case c.latest.Load() == nil || x.owners.belongsToProject(name, a):
+	case c.latest.Load() == nil || x.belongsToProject(name, a):
 		return true
 	}
 	own := x.isOwn(name, a.networks) || a.networks[0] != "" && slices.Contains(a.dependsOn, name)

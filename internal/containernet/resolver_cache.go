@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -56,10 +57,12 @@ func (r Resolver) restore(ctx context.Context, h Host, c *catalogCopy) {
 
 // save updates the files when c changes, and once more when ctx is done.
 func (r Resolver) save(ctx context.Context, h Host, c *catalogCopy) {
-	saved := new(aliasIndex)
+	var savedCache *catalogCache
+	var saved storedOwnNames
 	for done, failing := false, false; !done; {
 		select {
 		case <-c.replaced:
+		case <-c.askers.names.changed:
 		case <-ctx.Done():
 			done = true
 		}
@@ -67,10 +70,13 @@ func (r Resolver) save(ctx context.Context, h Host, c *catalogCopy) {
 		if cache == nil {
 			continue
 		}
-		err := writeJSON(CatalogCachePath(r.CacheDir, h), cache)
-		if x := c.aliases.Load(); failing || !maps.Equal(x.own, saved.own) {
-			saved = x
-			err = errors.Join(err, writeJSON(filepath.Join(r.Dir, ownNamesFile), storedOwnNames{ownNamesFormat, x.own}))
+		var err error
+		if failing || cache != savedCache {
+			savedCache, err = cache, writeJSON(CatalogCachePath(r.CacheDir, h), cache)
+		}
+		names := storedOwnNames{ownNamesFormat, c.aliases.Load().own, c.askers.names.contested()}
+		if failing || saved.Format == 0 || !maps.Equal(names.Names, saved.Names) || !slices.Equal(names.Reservations, saved.Reservations) {
+			saved, err = names, errors.Join(err, writeJSON(filepath.Join(r.Dir, ownNamesFile), names))
 		}
 		if err != nil && !failing {
 			r.Logger.Warn("cannot save the names for the next start", "err", err)

@@ -73,6 +73,11 @@ func TestStoppedContainerKeepsItsNameInItsProject(t *testing.T) {
 		a.awaitLookup(web, "db", "NXDOMAIN")
 		a.awaitOutput("the db of the project shop is stopped on h2", "meshkv", "net", "status")
 		b.run("podman", "rm", own)
+		a.awaitOutput("the other db is hidden from "+web, "meshkv", "net", "status")
+		a.run("docker", "restart", "-t", "0", web)
+		a.awaitLookup(web, "db", "NXDOMAIN")
+		a.run("docker", "rm", "-f", web)
+		start(a, "shop", "web")
 		a.awaitLookup(web, "db", b.adopt(other, network).addr.String())
 	}
 }

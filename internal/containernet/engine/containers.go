@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/containernet"
 )
@@ -94,6 +95,7 @@ func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]contain
 			continue
 		}
 		var details struct {
+			Created        string
 			ResolvConfPath string
 			Config         struct{ Hostname string }
 			State          struct {
@@ -106,6 +108,7 @@ func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]contain
 		if err := e.call(ctx, "GET", "/containers/"+l.ID+"/json", nil, &details); err != nil && !errors.Is(err, errNotFound) {
 			return nil, err
 		}
+		created, _ := time.Parse(time.RFC3339Nano, details.Created) // zero if the container is gone
 		var dependsOn []string
 		for dependency := range strings.FieldsFuncSeq(l.Labels[dependsOnLabel], func(r rune) bool { return r == ',' }) {
 			service, _, _ := strings.Cut(dependency, ":")
@@ -113,7 +116,7 @@ func (e *engine) Containers(ctx context.Context, h containernet.Host) ([]contain
 		}
 		for _, s := range joined {
 			containers = append(containers, containernet.Container{
-				ID: l.ID, Name: l.name(), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
+				ID: l.ID, Created: created, Name: l.name(), Network: networkOf(s), Addr: addrOn(s), Project: l.Labels[projectLabel], DependsOn: dependsOn,
 				Aliases:   append(details.NetworkSettings.Networks[s.Name].Aliases, details.Config.Hostname),
 				Unhealthy: details.State.Paused || details.State.Health.Status == "unhealthy", ResolvConf: details.ResolvConfPath,
 				Starting: l.Labels[containernet.WaitHealthyLabel] == "true" && details.State.Health.Status == "starting", Ports: details.NetworkSettings.published(),

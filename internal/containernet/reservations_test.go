@@ -1,0 +1,122 @@
+package containernet
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// runOn replaces the records and the catalog with those of one host that runs the containers.
+func (c *catalogCopy) runOn(legacy bool, containers ...Container) {
+	h := hostWith(containers...)
+	if legacy {
+		h.Names = nil
+	}
+	var instances []client.ServiceInstance
+	for _, container := range containers {
+		instances = append(instances, client.ServiceInstance{Node: client.ServiceNode{Name: h.Name}, Service: container.service()})
+	}
+	c.askers.names.noteHosts(h)
+	c.replace(client.ServiceResult{Instances: instances})
+}
+
+func TestRemovedNameIsReserved(t *testing.T) {
+	for _, test := range []struct {
+		network   string
+		legacy    bool
+		recreated string // the answer to a caller that is newer than the removal
+		note      string
+	}{
+		{"shop", false, "other", "was removed, so until 2000-01-02T00:00:00Z the other db is hidden from web; if the service has moved, recreate"},
+		{"", false, "other", "on the network meshkv, the db of the project shop was removed"},
+		{"shop", true, "NXDOMAIN", "on home, which has version 0.5, so until 2000-01-02T00:00:00Z the other db is hidden from new, web; if the service has moved, restart"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c, addr, shop, _ := testResolver()
+			names := []string{"db"}
+			if test.network != "" {
+				addr, names = shop, append(names, "db.shop.meshkv")
+			}
+			own := Container{Name: "own", Project: "shop", Network: test.network, Addr: addr(2), Aliases: []string{"db"}}
+			other := Container{Name: "other", Project: "wiki", Network: test.network, Addr: addr(3), Aliases: own.Aliases}
+			local := []Container{
+				{Name: "web", Project: "Shop", Network: test.network, Addr: addr(4), Created: time.Now()},
+				{Name: "new", Project: "shop", Network: test.network, Addr: addr(5), Created: time.Now().Add(time.Second)},
+			}
+			c.askers.update(c.askers.generation(), local, true)
+			r := Resolver{Dir: t.TempDir(), CacheDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
+			stopped, stop := context.WithCancel(t.Context())
+			stop()
+			expect := func(when, old, recreated, note string) {
+				t.Helper()
+				for _, name := range names {
+					if a, b := c.resolve(t.Context(), name, addr(4)), c.resolve(t.Context(), name, addr(5)); a != old || b != recreated {
+						t.Errorf("%+v, %s: %s is %q and %q, want %s and %s", test, when, name, a, b, old, recreated)
+					}
+				}
+				r.save(stopped, c.askers.self(), c)
+				var saved storedOwnNames
+				must(t, readJSON(filepath.Join(r.Dir, ownNamesFile), ownNamesFormat, &saved))
+				notes := strings.Join(reservationNotes(local, newAliasIndex(c.cache.Load().Instances), saved.Reservations, Docker), "\n")
+				if !strings.Contains(notes, note) || note == "" && notes != "" {
+					t.Errorf("%+v, %s: got the notes %q, want %q", test, when, notes, note)
+				}
+			}
+			c.runOn(test.legacy, own)
+			c.runOn(test.legacy)
+			c.runOn(test.legacy, other)
+			expect("after the removal", "NXDOMAIN", test.recreated, test.note)
+			c.runOn(test.legacy, own, other)
+			expect("after its return", "own", "own", "")
+			c.runOn(test.legacy, other)
+			time.Sleep(reservationTime - time.Second)
+			c.runOn(test.legacy, other)
+			expect("before the expiry", "NXDOMAIN", test.recreated, test.note)
+			time.Sleep(time.Second)
+			expect("after the expiry", "other", "other", "")
+		})
+	}
+}
+
+func TestJobsDoNotDisplaceReservations(t *testing.T) {
+	c, _, shop, _ := testResolver()
+	own := Container{Name: "own", Project: "shop", Network: "shop", Addr: shop(2), Aliases: []string{"db"}}
+	other := Container{Name: "other", Project: "wiki", Network: "shop", Addr: shop(3), Aliases: own.Aliases}
+	c.askers.update(c.askers.generation(), []Container{{Name: "web", Project: "shop", Network: "shop", Addr: shop(4)}}, true)
+	c.register(own, other)
+	c.register()
+	jobs := Container{Name: "jobs", Project: "shop", Network: "shop", Addr: shop(5)}
+	for i := range maxReservations {
+		jobs.Aliases = append(jobs.Aliases, fmt.Sprint("job", i))
+	}
+	c.register(jobs)
+	c.register()
+	if n := len(c.index().claims); n > maxReservations {
+		t.Errorf("%d names are reserved", n)
+	}
+	c.register(other)
+	if got := c.resolve(t.Context(), "db", shop(4)); got != "NXDOMAIN" {
+		t.Errorf("db is %q", got)
+	}
+}
+
+// Resolvers take a host whose record has no names for one with version 0.5.
+func TestHostWithoutContainersAnnouncesNames(t *testing.T) {
+	withTwoHosts(t, func(t *testing.T, a, _ *testHost) {
+		nodetest.AwaitNil(t, func() error {
+			hosts, err := Hosts(t.Context(), a.options.Cluster)
+			if len(hosts) != 2 || hosts[0].Names == nil || hosts[1].Names == nil {
+				return fmt.Errorf("got %+v (%v)", hosts, err)
+			}
+			return nil
+		})
+	})
+}
