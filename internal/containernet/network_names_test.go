@@ -22,7 +22,8 @@ import (
 func namesOf(containers ...Container) NetworkNames {
 	names := NetworkNames{}
 	for _, c := range containers {
-		if names.Add(c.Network, c.Project, c.Aliases...); c.Network != "" {
+		names.Add(c.Network, c.Project, c.Aliases...)
+		if c.Network != "" {
 			names.Add(c.Network, c.Project, c.Name)
 		}
 	}
@@ -203,7 +204,8 @@ func (m *nameModel) apply(h *testHost) {
 		if c.host != h {
 			continue
 		}
-		if all = append(all, c.Container); c.Addr.IsValid() {
+		all = append(all, c.Container)
+		if c.Addr.IsValid() {
 			running = append(running, c.Container)
 		}
 	}
@@ -249,7 +251,8 @@ func (m *nameModel) check(exact bool) error {
 			if c == nil || c.host != from.host && (!from.host.Running() || slices.Contains(c.host.quarantined(), addr)) {
 				continue
 			}
-			if reached = append(reached, c.Name); c.Aliases[0] != "db" {
+			reached = append(reached, c.Name)
+			if c.Aliases[0] != "db" {
 				return fmt.Errorf("%s reaches %s as db, at %v", from.Name, c.Name, addr)
 			}
 		}
@@ -260,7 +263,8 @@ func (m *nameModel) check(exact bool) error {
 			want = append(want, c.Name)
 		}
 		slices.Sort(reached)
-		if slices.Sort(want); exact && !slices.Equal(reached, want) {
+		slices.Sort(want)
+		if exact && !slices.Equal(reached, want) {
 			return fmt.Errorf("%s reaches %v as db, want %v", from.Name, reached, want)
 		}
 	}
