@@ -231,16 +231,16 @@ func reservationNotes(local []Container, x aliasIndex, reservations []claim, run
 			continue
 		}
 		slices.Sort(callers)
-		cause, fix := "was removed", "recreate those containers, or restart 'meshkv net run'"
-		if r.LegacyHost != "" {
-			cause, fix = fmt.Sprintf("was stopped or removed on %s, which has version 0.5", r.LegacyHost), "restart 'meshkv net run'"
+		fix := "restart 'meshkv net run'"
+		if r.Network == "" {
+			fix = "recreate those containers, or " + fix
 		}
 		effect := fmt.Sprintf("so until %s the other %s is hidden from %s; if the service has moved, %s",
 			r.Lost.Add(reservationTime).UTC().Format(time.RFC3339), r.Name, strings.Join(callers, ", "), fix)
 		if dockerAnswers {
 			effect = fmt.Sprintf("and Docker answers with the other %s on this host; give each project its own network, or use %s", r.Name, qualifiedName(r.Name, r.Project))
 		}
-		notes = append(notes, fmt.Sprintf("on the network %s, the %s of the project %s %s, %s", cmp.Or(r.Network, NetworkName), r.Name, r.Project, cause, effect))
+		notes = append(notes, fmt.Sprintf("on the network %s, the %s of the project %s is gone, %s", cmp.Or(r.Network, NetworkName), r.Name, r.Project, effect))
 	}
 	slices.Sort(notes)
 	return notes

@@ -54,9 +54,8 @@ type Host struct {
 	Named              Named  `json:"named,omitzero"`
 	ExtensionSignature []byte `json:"extension_signature,omitempty"` // of the extension, with the certificate of Attestation
 
-	// Names is nil in version 0.5, and empty on a later host without containers. It is never modified. It is not
-	// signed, because it can only withhold DNS answers.
-	Names NetworkNames `json:"names,omitzero"`
+	// Names is missing in version 0.5. It is never modified. It is not signed, because it can only withhold DNS answers.
+	Names NetworkNames `json:"names,omitempty"`
 	// Swarm is missing in version 0.5, and is not signed either.
 	Swarm SwarmInfo `json:"swarm,omitzero"`
 

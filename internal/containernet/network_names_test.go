@@ -142,7 +142,8 @@ type modelContainer struct {
 	Container
 	host *testHost
 	// reserved means that its project has had a db since it was created, and since its host's daemon started.
-	// mayBeReserved means that the daemon may believe so, because it has learned of a removal late.
+	// mayBeReserved means that the daemon may believe so, because it has learned of a removal late, or has
+	// reserved the name on a named network before the container was created.
 	reserved, mayBeReserved bool
 }
 
@@ -318,7 +319,7 @@ func TestRandomContainers(t *testing.T) {
 				m.apply(h)
 				nodetest.Settle(time.Second) // a container that is created before the hosts notice the removal counts as older
 				next.Created = time.Now()
-				target = &modelContainer{Container: next, host: h}
+				target = &modelContainer{Container: next, host: h, mayBeReserved: next.Network != "" && project != ""}
 				m.containers = append(m.containers, target)
 				if random.IntN(4) > 0 {
 					m.start(target)

@@ -20,16 +20,12 @@ const (
 )
 
 // A claim is a project's use of a name on one network. When the project loses its last container with the name, the
-// claim becomes a reservation, which keeps the callers that existed by then from switching to another container. A restart
-// of a caller does not end that, because a client often crashes when its database is gone.
+// claim becomes a reservation, which keeps the project's callers from switching to another container.
 type claim struct {
 	Name    string    `json:"name"`
 	Network string    `json:"network"` // as in Container
 	Project string    `json:"project"`
 	Lost    time.Time `json:"lost"` // zero while the project has such a container
-	// LegacyHost is a host with version 0.5 that has run such a container. It does not announce whether the
-	// container still exists, so the reservation applies to new callers too.
-	LegacyHost string `json:"legacy_host,omitempty"`
 
 	contested bool // another project, a plain container or a service has had the name too
 }
@@ -39,8 +35,9 @@ func (c claim) scope() scope { return scope{c.Network, c.Project} }
 func (c claim) expired() bool { return !c.Lost.IsZero() && time.Since(c.Lost) >= reservationTime }
 
 // binds reports whether c applies to a caller that was created at the given time, which is zero if it is unknown.
+// On the shared network, where the name may be meant for a service or a machine, a reservation spares later callers.
 func (c claim) binds(created time.Time) bool {
-	return !c.expired() && (c.Lost.IsZero() || c.LegacyHost != "" || !created.After(c.Lost))
+	return !c.expired() && (c.Lost.IsZero() || c.Network != "" || !created.After(c.Lost))
 }
 
 // A claimTable derives the claims from the hosts' records and the catalog. It is safe for concurrent use.
@@ -49,8 +46,7 @@ type claimTable struct {
 	claims  atomic.Pointer[map[string][]claim] // by name; a map is never modified
 	changed chan struct{}                      // wakes Resolver.save
 
-	mu      sync.Mutex      // protects the fields below, and serializes the updates of those above
-	legacy  map[string]bool // the names of the hosts that announce no names
+	mu      sync.Mutex // protects the fields below, and serializes the updates of those above
 	catalog aliasIndex
 }
 
@@ -58,12 +54,6 @@ type claimTable struct {
 func (t *claimTable) noteHosts(hosts ...Host) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.legacy = map[string]bool{}
-	for _, h := range hosts {
-		if h.Names == nil && h.Name != "" {
-			t.legacy[h.Name] = true
-		}
-	}
 	t.owners.Store(new(ownersOf(hosts...)))
 	t.update()
 }
@@ -100,9 +90,6 @@ func (t *claimTable) update() {
 			if c.Lost.IsZero() {
 				c.Lost = now // unless the next loop finds a container
 			}
-			if !t.legacy[c.LegacyHost] {
-				c.LegacyHost = ""
-			}
 			all[key{name, c.scope()}] = c
 		}
 	}
@@ -114,11 +101,6 @@ func (t *claimTable) update() {
 				}
 				c := all[key{name, s}]
 				c.Name, c.Network, c.Project, c.Lost = name, s.network, s.project, time.Time{}
-				for _, i := range t.catalog.ofProject(name, s) {
-					if t.legacy[i.Node.Name] {
-						c.LegacyHost = i.Node.Name
-					}
-				}
 				all[key{name, s}] = c
 			}
 		}

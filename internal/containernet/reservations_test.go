@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // runOn replaces the records and the catalog with those of one host that runs the containers.
@@ -35,9 +34,9 @@ func TestRemovedNameIsReserved(t *testing.T) {
 		recreated string // the answer to a caller that is newer than the removal
 		note      string
 	}{
-		{"shop", false, "other", "was removed, so until 2000-01-02T00:00:00Z the other db is hidden from web; if the service has moved, recreate"},
-		{"", false, "other", "on the network meshkv, the db of the project shop was removed"},
-		{"shop", true, "NXDOMAIN", "on home, which has version 0.5, so until 2000-01-02T00:00:00Z the other db is hidden from new, web; if the service has moved, restart"},
+		{"shop", false, "NXDOMAIN", "is gone, so until 2000-01-02T00:00:00Z the other db is hidden from new, web; if the service has moved, restart"},
+		{"shop", true, "NXDOMAIN", "the other db is hidden from new, web"},
+		{"", false, "other", "the other db is hidden from web; if the service has moved, recreate"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, addr, shop, _ := testResolver()
@@ -106,17 +105,4 @@ func TestJobsDoNotDisplaceReservations(t *testing.T) {
 	if got := c.resolve(t.Context(), "db", shop(4)); got != "NXDOMAIN" {
 		t.Errorf("db is %q", got)
 	}
-}
-
-// Resolvers take a host whose record has no names for one with version 0.5.
-func TestHostWithoutContainersAnnouncesNames(t *testing.T) {
-	withTwoHosts(t, func(t *testing.T, a, _ *testHost) {
-		nodetest.AwaitNil(t, func() error {
-			hosts, err := Hosts(t.Context(), a.options.Cluster)
-			if len(hosts) != 2 || hosts[0].Names == nil || hosts[1].Names == nil {
-				return fmt.Errorf("got %+v (%v)", hosts, err)
-			}
-			return nil
-		})
-	})
 }
