@@ -47,8 +47,8 @@ func (in *BridgedService) results() []client.CheckResult {
 // bridgeState is the part of a registry that a Bridge sets. registry.mu protects it.
 type bridgeState struct {
 	shadowed       map[string]BridgedService // by ID: the bridged instances that a client has replaced
-	beforeRestart  map[string]*record        // by ID: the instances of HandoversAtStart, until the bridge has read its Consul agent
 	bridgedChecks  []client.CheckResult      // of the node
+	bridgeCurrent  bool                      // bridgedChecks are not left over from the previous run, or from before the bridge lost Consul
 	bridgeProblems map[string]problem.Problem
 }
 
@@ -81,9 +81,9 @@ func (b Bridge) Publish(instances []BridgedService, nodeChecks []client.CheckRes
 	if r.closed {
 		return client.ErrDraining
 	}
+	r.bridgeCurrent = nodeChecks != nil
 	if nodeChecks != nil { // first, so that no instance of a drained host appears healthy
 		r.setBridgedChecks(publishable(nodeChecks, r.bridgedChecks))
-		r.beforeRestart = nil
 	} else if time.Since(r.graceEnds) >= restartGrace { // well after the instances of the previous run, which are not marked as outdated, are gone
 		defer r.dropFailedBridgedChecks()
 	}
@@ -220,10 +220,18 @@ func (e *entry) takeOver(old *BridgedService, states map[string]checkState) {
 	}
 }
 
+// currentBridgedCheck returns Consul's result for a check of the node, or nil if the bridge cannot confirm one. The caller holds r.mu.
+func (r *registry) currentBridgedCheck(id string) *client.CheckResult {
+	if !r.bridgeCurrent {
+		return nil
+	}
+	return resultOf(r.bridgedChecks, BridgedPrefix+id)
+}
+
 // initialState returns the state of a new check of the service id. A check of the node continues with the
-// result of the bridged one that it replaces. The caller holds r.mu.
+// current result of the bridged one that it replaces. The caller holds r.mu.
 func (r *registry) initialState(id string, def *client.HealthCheck) checkState {
-	if c := resultOf(r.bridgedChecks, BridgedPrefix+def.ID); id == "" && c != nil && def.TTL == 0 && checkStatus(c.Status) == nil {
+	if c := r.currentBridgedCheck(def.ID); id == "" && c != nil && def.TTL == 0 && checkStatus(c.Status) == nil {
 		return checkState{status: c.Status, output: c.Output, publishedOutput: c.Output}
 	}
 	return checkState{status: def.Status}

@@ -91,6 +91,8 @@ type Agent struct {
 	skippedFiles map[string]bool
 	misspelled   map[consul.FileKey]bool // likewise, the keys that every read of the files has skipped
 
+	cancelReloads context.CancelFunc // interrupts the checks that a reload runs; nil until reloads are possible
+
 	tasks []func(context.Context) // background loops that Run starts
 	wg    sync.WaitGroup          // counts the tasks and the servers' goroutines
 }
@@ -189,10 +191,13 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := a.serveRedis(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
-	unfinished, err := a.declareAtStart(fromFiles)
-	if err != nil {
+	if _, err := a.declareServices(fromFiles); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
+	a.skippedFiles, a.misspelled = fromFiles.Skipped, fromFiles.Misspelled
+	var running context.Context
+	running, a.cancelReloads = context.WithCancel(context.WithoutCancel(ctx))
+	c.onServiceFiles(s.ServiceFiles, func(paths []string) (bool, []string, error) { return a.reloadServiceFiles(running, paths) })
 	a.startBridge(ctx, bridged)
 	if err := a.serveConsul(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
@@ -200,13 +205,6 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := a.serveDNS(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
-	if unfinished { // after DNS has started, because it runs checks
-		if err := a.finishHandovers(ctx, fromFiles); err != nil {
-			return nil, errors.Join(err, a.Stop(ctx))
-		}
-	}
-	a.skippedFiles, a.misspelled = fromFiles.Skipped, fromFiles.Misspelled
-	c.onServiceFiles(s.ServiceFiles, a.reloadServiceFiles)
 	a.tasks = append(a.tasks,
 		func(ctx context.Context) { runWatchdog(ctx, a.node) },
 		func(ctx context.Context) { reportReadiness(ctx, a.node.NotReady) },
@@ -324,9 +322,12 @@ func (a *Agent) Stop(ctx context.Context) error {
 	return a.stopNode(ctx)
 }
 
-// closeEndpoints closes the endpoints concurrently. They close before
+// closeEndpoints interrupts any reload, and closes the endpoints concurrently. They close before
 // the node stops, so that their requests in flight can still complete.
 func (a *Agent) closeEndpoints() {
+	if a.cancelReloads != nil {
+		a.cancelReloads()
+	}
 	var wg sync.WaitGroup
 	wg.Go(a.etcd.close)
 	wg.Go(a.redis.close)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
@@ -68,49 +69,19 @@ func serviceFileError(err error) error {
 }
 
 // declareServices registers the services and checks from files in place of those that were
-// read before, and reports whether they differ. It leaves the withheld ones to the bridge.
-func (a *Agent) declareServices(d *consul.Definitions, withheld []services.Handover) (changed bool, err error) {
+// read before, and reports whether they differ.
+func (a *Agent) declareServices(d *consul.Definitions) (changed bool, err error) {
 	for _, warning := range d.Warnings {
 		a.log.Warn(warning)
 	}
-	changed, err = a.node.DeclareServices(d.Without(withheld))
+	changed, err = a.node.DeclareServices(&d.Declarations)
 	return changed, serviceFileError(err)
-}
-
-const (
-	handoverSubject = "service-files"
-	changesAnswers  = "the move from Consul would change what clients get: "
-)
-
-// declareAtStart declares the services from files, except for those that the bridge has published until
-// the restart. It reports whether there are any, which finishHandovers must then declare.
-func (a *Agent) declareAtStart(d *consul.Definitions) (unfinished bool, err error) {
-	var withheld []services.Handover
-	if a.settings.ConsulBridge.Addr != "" {
-		if withheld, err = a.node.ServiceBridge().HandoversAtStart(&d.Declarations); err != nil {
-			return false, serviceFileError(err)
-		}
-	}
-	_, err = a.declareServices(d, withheld)
-	return len(withheld) > 0, err
-}
-
-// finishHandovers declares the remaining services once the bridge runs. Those that a reload would reject
-// stay bridged, because a failure to start would take all services of the host away from clients.
-func (a *Agent) finishHandovers(ctx context.Context, d *consul.Definitions) error {
-	bridge := a.node.ServiceBridge()
-	obstacles := bridge.Obstacles(ctx, &d.Declarations)
-	if len(obstacles) > 0 {
-		bridge.Report(handoverSubject, "this node does not use all its service files, because "+changesAnswers+obstacles.String(), "correct that, and run 'meshkv reload'")
-	}
-	_, err := a.node.DeclareServices(d.Without(slices.Collect(maps.Keys(obstacles))))
-	return serviceFileError(err)
 }
 
 // reloadServiceFiles applies the service files at the given paths, and returns their warnings.
 // It skips only what the agent has skipped since its start, because anything else may have had
 // definitions before it was damaged.
-func (a *Agent) reloadServiceFiles(paths []string) (changed bool, warnings []string, err error) {
+func (a *Agent) reloadServiceFiles(ctx context.Context, paths []string) (changed bool, warnings []string, err error) {
 	s := Settings{ServiceFiles: paths, ScriptChecks: a.settings.ScriptChecks, ConsulBridge: a.settings.ConsulBridge}
 	d, err := s.readServiceFiles(consul.FileOptions{
 		SkipForeignHCL: func(path string) bool { return a.skippedFiles[path] },
@@ -119,13 +90,14 @@ func (a *Agent) reloadServiceFiles(paths []string) (changed bool, warnings []str
 	if err != nil {
 		return false, nil, err
 	}
-	if obstacles := a.node.ServiceBridge().Obstacles(context.Background(), &d.Declarations); len(obstacles) > 0 {
-		return false, nil, serviceFileError(errors.New(changesAnswers + obstacles.String()))
+	obstacles := a.node.ServiceBridge().Obstacles(ctx, &d.Declarations)
+	switch {
+	case ctx.Err() != nil:
+		return false, nil, errors.New("the agent is stopping")
+	case len(obstacles) > 0:
+		return false, nil, serviceFileError(errors.New("the move from Consul would change an instance's address, tags or health: " + strings.Join(obstacles, "; ")))
 	}
-	changed, err = a.declareServices(d, nil)
-	if err == nil {
-		a.node.ServiceBridge().Report(handoverSubject, "", "")
-	}
+	changed, err = a.declareServices(d)
 	if err == nil || changed {
 		a.misspelled = d.Misspelled
 		maps.DeleteFunc(a.skippedFiles, func(path string, _ bool) bool { return d.Defining[path] })

@@ -183,7 +183,7 @@ func TestMistakesInServiceFiles(t *testing.T) {
 			fails bool
 		}{{misspelled, false}, {right, false}, {misspelled, true}, {`chekc { id = "up" ttl = "1h" }`, true}} {
 			write(step.text)
-			if _, _, err := a.reloadServiceFiles(paths); (err != nil) != step.fails {
+			if _, _, err := a.reloadServiceFiles(t.Context(), paths); (err != nil) != step.fails {
 				t.Errorf("reload %d: got %v", i, err)
 			}
 		}
