@@ -73,7 +73,7 @@ var formats = []format{
 	{name: "net-peers", number: "internal/containernet.rosterFormat", json: []string{"internal/containernet.roster"}},
 	{name: "files-push", number: "internal/cli/files/plan.LinkFormat",
 		json: []string{"internal/cli/files/plan.Push", "internal/cli/files/plan.Index", "internal/cli/files/plan.Report", "internal/cli/files/plan.Erasure", "internal/cli/files/plan.ChunkBytes*"}},
-	{name: "files-state", number: "internal/cli/files/livedir.stateFormat", ignores: `^\.live\.(erased|excludes\[\]|extends_wait|kept\[\]|restores_ms|undone\[\]\.\w+) `, json: []string{"internal/cli/files/livedir.State"}},
+	{name: "files-state", number: "internal/cli/files/livedir.stateFormat", ignores: `^\.live\.(erased|excludes\[\]|extends_wait|kept\[\]|restores_ms|undone\[\]\.\w+) |^\.boot_fallback\b`, json: []string{"internal/cli/files/livedir.storedState"}},
 	{name: "files-copy", number: "internal/cli/files/livedir.ledgerFormat", json: []string{"internal/cli/files/livedir.ledger"}},
 
 	{name: "finished-erasures", number: "node/internal/erasure.recordFormat", files: `erased`,

@@ -27,7 +27,7 @@ func (s *syncer) outcome() (over bool, _ error) {
 	case state.Live.ID != current.ID:
 		return false, unavailablef("push %s is not applied: %s", current.ID, cmp.Or(b.reason, s.warning()))
 	case len(s.modified) > 0 || s.reloadErr != nil:
-		return true, errors.New(s.warning())
+		return !s.awaitsService(), errors.New(s.warning())
 	}
 	return true, nil
 }

@@ -3,6 +3,8 @@
 package files
 
 import (
+	"context"
+	"encoding/json"
 	"maps"
 	"os"
 	"path/filepath"
@@ -70,6 +72,23 @@ func (h *host) wantFiles(want tree) {
 	}
 }
 
+// syncOnce runs "sync --once" with a reload command.
+func (h *host) syncOnce() error {
+	o := h.syncOptions()
+	o.Once, o.Disk.BeforeStep = true, nil
+	return Sync(h.f.t.Context(), o)
+}
+
+// syncInBackground runs sync without a reload command, until stop is called.
+func (h *host) syncInBackground(once bool) (stop func()) {
+	o := h.syncOptions()
+	o.Once, o.Reload, o.Disk.BeforeStep = once, nil, nil
+	ctx, cancel := context.WithCancel(h.f.t.Context())
+	done := make(chan error)
+	go func() { done <- Sync(ctx, o) }()
+	return func() { cancel(); <-done }
+}
+
 // bootInto stops sync, and applies at boot a push that no host has tried.
 func (h *host) bootInto(files tree) {
 	h.f.t.Helper()
@@ -95,9 +114,7 @@ func TestSyncRevertsUntriedPush(t *testing.T) {
 		wantError(t, h.syncAtBoot(), "its reload has failed on this host before")
 
 		h.bootInto(tree{"verdict": "fail reload", "third": ""})
-		o := h.syncOptions()
-		o.Once, o.Disk.BeforeStep = true, nil
-		wantError(t, Sync(t.Context(), o), "cannot bind")
+		wantError(t, h.syncOnce(), "cannot bind")
 		h.wantFiles(v1)
 	})
 }
@@ -108,6 +125,10 @@ func TestSyncRevertsUntriedAdoption(t *testing.T) {
 		h := &host{Machine: f.agents[0], f: f, dir: writeTree(t, own), stateDir: t.TempDir(), copies: true, onStep: func() {}, kill: func() {}}
 		f.hosts = append(f.hosts, h)
 		h.bootInto(unloadable)
+		h.down.Store(true)
+		wantError(t, h.syncOnce(), "cannot bind")
+		h.wantFiles(unloadable)
+		h.down.Store(false)
 		h.start()
 		f.await(own, h)
 	})
@@ -123,11 +144,112 @@ func TestUntriedPushAwaitsTheService(t *testing.T) {
 		h.start()
 		nodetest.Settle(startTimeout - idleEvery)
 		h.wantFiles(v2)
-		nodetest.Settle(time.Minute)
-		h.wantFiles(v1) // a service manager can start the service on these
+		nodetest.Settle(10 * time.Minute)
+		h.wantFiles(v2) // the previous files did not reload either
+		f.wantStatus("failed .*cannot bind")
 		h.down.Store(false)
 		nodetest.Settle(time.Minute)
 		f.await(v2, h)
+	})
+}
+
+func TestOnceAwaitsTheService(t *testing.T) {
+	runLayouts(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0])
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.bootInto(tree{"a": "skipped"})
+		h.bootInto(v2)
+		h.down.Store(true)
+		wantError(t, h.syncOnce(), "cannot bind")
+		h.wantFiles(v2)
+		time.AfterFunc(startTimeout-idleEvery, func() { h.down.Store(false) })
+		must(t, h.syncOnce())
+		f.await(v2, h)
+	})
+}
+
+func TestBootTrustsOnceWithReload(t *testing.T) {
+	runFleet(t, 3, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		odd, cron, down := f.hosts[0], f.hosts[1], f.hosts[2]
+		f.push(odd.Machine, v1)
+		cron.kill()
+		down.kill()
+		nodetest.Settle(time.Second)
+		odd.failReload.Store(true)
+		wantError(t, f.startPush(odd.Machine, v2, "", pushOptions{}).wait(), "cannot bind")
+		must(t, cron.syncOnce())
+		nodetest.Settle(time.Second)
+		must(t, down.syncAtBoot())
+		down.wantFiles(v2)
+	})
+}
+
+func TestBootDistrustsSyncWithoutReload(t *testing.T) {
+	runFleet(t, 3, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents...)
+		up, plain, down := f.hosts[0], f.hosts[1], f.hosts[2]
+		f.push(up.Machine, v1)
+		plain.kill()
+		down.kill()
+		defer plain.syncInBackground(false)()
+		nodetest.Settle(3 * time.Second)
+		wantError(t, f.startPush(up.Machine, unloadable, "", pushOptions{}).wait(), "cannot bind")
+		nodetest.Settle(idleEvery)
+		plain.wantFiles(unloadable)
+		wantError(t, down.syncAtBoot(), "its reload has failed on "+up.Name())
+		down.wantFiles(v1)
+	})
+}
+
+func TestReloadClearsTheRefusal(t *testing.T) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0])
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.failReload.Store(true)
+		wantError(t, f.startPush(h.Machine, v2, "", pushOptions{}).wait(), "cannot bind")
+		h.kill()
+		must(t, h.syncOnce())
+		if id, err := os.ReadFile(filepath.Join(h.dir, plan.StateDir, "refused")); err == nil {
+			t.Errorf("push %s is still refused", id)
+		}
+	})
+}
+
+// Version 0.5 would return to that fallback from a later staged push, and skip the live one.
+func TestCompletePushHasNoFallbackForVersion05(t *testing.T) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0])
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.bootInto(v2)
+		data, err := os.ReadFile(filepath.Join(h.dir, plan.StateDir, "state.json"))
+		must(t, err)
+		var state struct{ Live, Fallback plan.Push }
+		must(t, json.Unmarshal(data, &state))
+		if state.Live.State != plan.Complete || state.Fallback.ID != "" {
+			t.Errorf("got the state %s", data)
+		}
+	})
+}
+
+func TestBootWithoutTimeoutAppliesPushOnCutOffNode(t *testing.T) {
+	runFleet(t, 2, func(t *testing.T, f *fleet) {
+		f.addHosts(f.agents[0])
+		h := f.hosts[0]
+		f.push(h.Machine, v1)
+		h.kill()
+		nodetest.Settle(time.Second)
+		f.push(h.Machine, v2)
+		f.agents[1].Crash()
+		nodetest.Settle(time.Minute)
+		defer h.syncInBackground(true)()
+		nodetest.Settle(idleEvery)
+		h.wantFiles(v1)
+		nodetest.Settle(time.Minute)
+		h.wantFiles(v2)
 	})
 }
 

@@ -34,9 +34,7 @@ func (s *syncer) newReport() plan.Report {
 	state := s.dir.State()
 	live := state.Live
 	r := plan.Report{Format: plan.Format, Live: live.ID, Dir: s.dir.Path(), Copy: s.Disk.Copy, Once: s.Once, Modified: len(s.modified), Warning: truncate(s.warning())}
-	if refused := s.dir.Refused(); refused != live.ID {
-		r.Refused = refused
-	}
+	r.Refused, r.NeedsReload = s.dir.Refused(), s.dir.NeedsReload()
 	if live.State == plan.Staged && live.Service != "" && !s.health.verified {
 		r.Verifying, r.Unhealthy, r.Drained = true, truncate(s.health.latest.problem), s.health.latest.drained
 		r.ExtraWaitMs = s.health.extraWait.Milliseconds()

@@ -56,20 +56,21 @@ type syncer struct {
 	began   time.Time
 	overdue bool // Timeout has passed, so this step is the last of a run with Once
 
-	setbacks     map[string]setback // by push ID; a restart forgets them, and so retries every push
-	history      plan.History       // as of the current step
-	erasures     []plan.Erasure     // likewise
-	informed     bool               // history comes from a node that is in sync
-	health       healthWatch
-	modified     []string // the files that differed from the live push when they were last hashed
-	repairAt     time.Time
-	reloadErr    error            // of files that stay regardless, as after a revert or a repair
-	repairReload retryTimer       // delays the reloads of consecutive repairs
-	modeErr      error            // of the last saveMode
-	unchecked    string           // the last push that went live despite its check
-	discarded    string           // describes the last edit that was discarded, until the next push
-	spared       []string         // the erased paths that have got an original back, until the next push
-	problems     map[string]error // the last error of each activity, so that it is logged once
+	setbacks      map[string]setback // by push ID; a restart forgets them, and so retries every push
+	history       plan.History       // as of the current step
+	erasures      []plan.Erasure     // likewise
+	informed      bool               // history comes from a node that is in sync
+	health        healthWatch
+	modified      []string // the files that differed from the live push when they were last hashed
+	repairAt      time.Time
+	reloadErr     error            // of files that stay regardless, as after a revert or a repair
+	repairReload  retryTimer       // delays the reloads of consecutive repairs
+	triedFallback bool             // see handleFailedStart
+	modeErr       error            // of the last saveMode
+	unchecked     string           // the last push that went live despite its check
+	discarded     string           // describes the last edit that was discarded, until the next push
+	spared        []string         // the erased paths that have got an original back, until the next push
+	problems      map[string]error // the last error of each activity, so that it is logged once
 
 	applied, rejected int // counts of pushes
 }
@@ -144,9 +145,10 @@ func (s *syncer) step(ctx context.Context) time.Duration {
 	if !time.Now().Before(s.repairAt) {
 		s.repair(ctx)
 	}
-	if s.reloadErr != nil && s.untried() {
+	if s.awaitsService() {
 		s.handleFailedStart(ctx)
 	}
+	s.note("clear the refusal", s.clearRefusal())
 	if s.informed {
 		s.note("update the ledger", s.forgetEdits())
 	}

@@ -23,7 +23,10 @@ func (s *store) RequireReload() error { return s.replaceFile(needsReloadPath, ni
 // MarkRefused records that the service has failed to reload a push, although it reloads the previous files.
 func (s *store) MarkRefused(id string) error { return s.replaceFile(refusedPath, []byte(id)) }
 
-// Refused returns the ID of the last call to MarkRefused, even by an earlier process, or "".
+// ClearRefused undoes MarkRefused.
+func (s *store) ClearRefused() error { return s.root.RemoveAll(refusedPath) }
+
+// Refused returns the ID that MarkRefused has recorded, even in an earlier process, or "".
 func (s *store) Refused() string {
 	data, _ := s.root.ReadFile(refusedPath) // the file is usually absent
 	return string(data)

@@ -52,6 +52,13 @@ type State struct {
 	Switching bool `json:"switching,omitempty"`
 }
 
+// A storedState is a State on the disk. The fallback of a complete push has a field that version 0.5
+// ignores, because that version would keep it as the fallback of the next staged push.
+type storedState struct {
+	State
+	BootFallback plan.Push `json:"boot_fallback,omitzero"`
+}
+
 // ran reports whether the ID is that of Live or Fallback.
 func (s State) ran(id string) bool { return id == s.Live.ID || id == s.Fallback.ID }
 
@@ -74,7 +81,13 @@ func (s *store) load(source string) (err error) {
 		return err
 	}
 	file := filepath.Join(s.location, statePath)
-	switch err := json.Unmarshal(data, &s.state); {
+	stored := storedState{State: s.state}
+	err = json.Unmarshal(data, &stored)
+	s.state = stored.State
+	if stored.BootFallback.State != "" {
+		s.state.Fallback = stored.BootFallback
+	}
+	switch {
 	case s.state.Format != stateFormat: // a syntax error leaves the field unchanged
 		return fmt.Errorf("%s has format %d, but this version of meshkv reads format %d; upgrade meshkv", file, s.state.Format, stateFormat)
 	case err != nil:
@@ -97,7 +110,11 @@ func (s *store) State() State { return s.state }
 
 // Save replaces the state atomically and durably.
 func (s *store) Save(state State) error {
-	data, err := json.Marshal(state)
+	stored := storedState{State: state}
+	if state.Live.State == plan.Complete {
+		stored.Fallback, stored.BootFallback = plan.Push{}, state.Fallback
+	}
+	data, err := json.Marshal(stored)
 	if err != nil {
 		return err
 	}

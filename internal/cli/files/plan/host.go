@@ -8,7 +8,7 @@ import (
 // A Report is the state of one host. Only the sync process of that host writes it.
 type Report struct {
 	Format    int    `json:"format"`
-	Live      string `json:"live,omitempty"`      // the push whose files are live and reloaded
+	Live      string `json:"live,omitempty"`      // the push whose files are live
 	Verifying bool   `json:"verifying,omitempty"` // the push's service has not yet been healthy for long enough
 	Skipped   string `json:"skipped,omitempty"`   // the newest push that the host cannot run, unless it is older than Live
 	Failed    bool   `json:"failed,omitempty"`    // Skipped has failed; otherwise, its chunks have not arrived
@@ -25,6 +25,8 @@ type Report struct {
 	Drained   bool   `json:"drained,omitempty"`   // while Verifying: the service is in maintenance
 	Expired   string `json:"expired,omitempty"`   // a push that is staged for this host, but abandoned by the host's clock
 	Refused   string `json:"refused,omitempty"`   // the last complete push whose reload has failed, although that of the previous files has succeeded
+	// NeedsReload means that no reload has succeeded since the files last changed, as on a host without a reload command.
+	NeedsReload bool `json:"needs_reload,omitempty"`
 	// ExtraWaitMs, while Verifying, extends the timeout of the stage by the wait for health results from after the reload.
 	ExtraWaitMs int64 `json:"extra_wait_ms,omitempty"`
 }
@@ -60,11 +62,12 @@ func (h Host) Runs(id string) bool {
 	return h.Online && h.Live == id && !h.Verifying && h.Skipped != id
 }
 
-// RefusedBy returns the names of the hosts whose service has refused a push, or nil if it works on any host.
+// RefusedBy returns the names of the hosts whose service has refused a push, or nil if any host has reloaded it.
+// A host with version 0.5 counts as having reloaded its live push.
 func RefusedBy(id string, hosts []Host) (names []string) {
 	for _, h := range hosts {
 		switch {
-		case h.Live == id && h.Skipped != id && !h.Once: // a run with --once may have had no reload command
+		case h.Live == id && h.Skipped != id && !h.NeedsReload:
 			return nil
 		case h.Refused == id:
 			names = append(names, h.Name)

@@ -26,7 +26,7 @@ func TestFormatIsFrozen(t *testing.T) {
 format:int id:string time_ms:int64 revision:int node:string base:string replaces:string index:slice files:int bytes:int64 state:string hosts:slice lease_end_ms:int64 service:string healthy_ms:int64 reason:string erased:string excludes:slice kept:slice restores_ms:int64 undone:slice extends_wait:bool
 files:slice dir_modes:map
 path:string executable:bool chunks:slice mode:uint32 link:string link_only:bool
-format:int live:string verifying:bool skipped:string failed:bool reason:string warning:string node:string dir:string copy:bool once:bool modified:int unhealthy:string drained:bool expired:string refused:string extra_wait_ms:int64`
+format:int live:string verifying:bool skipped:string failed:bool reason:string warning:string node:string dir:string copy:bool once:bool modified:int unhealthy:string drained:bool expired:string refused:string needs_reload:bool extra_wait_ms:int64`
 	if got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
