@@ -232,7 +232,7 @@ func reservationNotes(local []Container, x aliasIndex, reservations []claim, run
 		}
 		slices.Sort(callers)
 		fix := "restart 'meshkv net run'"
-		if r.Network == "" {
+		if !r.Clashed {
 			fix = "recreate those containers, or " + fix
 		}
 		effect := fmt.Sprintf("so until %s the other %s is hidden from %s; if the service has moved, %s",

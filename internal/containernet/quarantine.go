@@ -27,7 +27,7 @@ const (
 	firstListTimeout = 2 * time.Second
 )
 
-// publishedNames is what the other hosts believe about this host's containers.
+// publishedNames holds this host's containers as the catalog of the other hosts lists them.
 type publishedNames struct {
 	Format int                     `json:"format"`
 	Names  map[netip.Addr]occupant `json:"names"`
@@ -86,7 +86,7 @@ func (q *quarantine) compare(now time.Time) (added bool) {
 		_, outdated := q.outdated[addr]
 		if !published.matches(current) && !outdated {
 			q.outdated[addr], added = closure{start: now.Add(quarantineDelay)}, true
-		} else if published.matches(current) && !current.starting { // other hosts may still take a starting one for healthy
+		} else if published.matches(current) && !current.starting { // other hosts may still list a starting container as healthy
 			delete(q.outdated, addr)
 		}
 	}

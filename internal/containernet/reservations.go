@@ -3,6 +3,7 @@ package containernet
 import (
 	"cmp"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +27,8 @@ type claim struct {
 	Network string    `json:"network"` // as in Container
 	Project string    `json:"project"`
 	Lost    time.Time `json:"lost"` // zero while the project has such a container
+	// Clashed means that another project has had the name on the same named network, before this one lost it.
+	Clashed bool `json:"clashed,omitempty"`
 
 	contested bool // another project, a plain container or a service has had the name too
 }
@@ -35,9 +38,9 @@ func (c claim) scope() scope { return scope{c.Network, c.Project} }
 func (c claim) expired() bool { return !c.Lost.IsZero() && time.Since(c.Lost) >= reservationTime }
 
 // binds reports whether c applies to a caller that was created at the given time, which is zero if it is unknown.
-// On the shared network, where the name may be meant for a service or a machine, a reservation spares later callers.
+// A reservation spares later callers, so that a service can move, unless the name is known to have two meanings.
 func (c claim) binds(created time.Time) bool {
-	return !c.expired() && (c.Lost.IsZero() || c.Network != "" || !created.After(c.Lost))
+	return !c.expired() && (c.Lost.IsZero() || c.Clashed || !created.After(c.Lost))
 }
 
 // A claimTable derives the claims from the hosts' records and the catalog. It is safe for concurrent use.
@@ -46,7 +49,8 @@ type claimTable struct {
 	claims  atomic.Pointer[map[string][]claim] // by name; a map is never modified
 	changed chan struct{}                      // wakes Resolver.save
 
-	mu      sync.Mutex // protects the fields below, and serializes the updates of those above
+	mu      sync.Mutex     // protects the fields below, and serializes the updates of those above
+	names   []NetworkNames // of the hosts
 	catalog aliasIndex
 }
 
@@ -54,6 +58,14 @@ type claimTable struct {
 func (t *claimTable) noteHosts(hosts ...Host) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	var names []NetworkNames
+	for _, h := range hosts {
+		names = append(names, h.Names)
+	}
+	if t.names != nil && reflect.DeepEqual(names, t.names) { // most changes of a record concern its links
+		return
+	}
+	t.names = names
 	t.owners.Store(new(ownersOf(hosts...)))
 	t.update()
 }
@@ -108,7 +120,11 @@ func (t *claimTable) update() {
 	next := map[string][]claim{}
 	var contested, uncontested []claim // the reservations
 	for k, c := range all {
-		c.contested = c.contested || t.catalog.services[k.name] || slices.ContainsFunc(t.catalog.scopes[k.name], func(s scope) bool { return s != k.scope })
+		running := t.catalog.scopes[k.name]
+		isService := t.catalog.services[k.name] && len(running) == 0 // a container is a service too
+		c.contested = c.contested || isService || slices.ContainsFunc(running, func(s scope) bool { return s.project != k.project })
+		isRival := func(s scope) bool { return s.network == k.network && s.project != "" && s.project != k.project }
+		c.Clashed = c.Clashed || c.Lost.IsZero() && k.network != "" && slices.ContainsFunc(running, isRival)
 		switch {
 		case c.Lost.IsZero():
 			next[k.name] = append(next[k.name], c)

@@ -31,12 +31,14 @@ func TestRemovedNameIsReserved(t *testing.T) {
 	for _, test := range []struct {
 		network   string
 		legacy    bool
+		clashed   bool   // both containers have run at once
 		recreated string // the answer to a caller that is newer than the removal
 		note      string
 	}{
-		{"shop", false, "NXDOMAIN", "is gone, so until 2000-01-02T00:00:00Z the other db is hidden from new, web; if the service has moved, restart"},
-		{"shop", true, "NXDOMAIN", "the other db is hidden from new, web"},
-		{"", false, "other", "the other db is hidden from web; if the service has moved, recreate"},
+		{"shop", false, true, "NXDOMAIN", "is gone, so until 2000-01-02T00:00:00Z the other db is hidden from new, web; if the service has moved, restart"},
+		{"shop", true, true, "NXDOMAIN", "the other db is hidden from new, web"},
+		{"", false, true, "other", "the other db is hidden from web; if the service has moved, recreate"},
+		{"shop", false, false, "other", "the other db is hidden from web; if the service has moved, recreate"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c, addr, shop, _ := testResolver()
@@ -69,12 +71,21 @@ func TestRemovedNameIsReserved(t *testing.T) {
 					t.Errorf("%+v, %s: got the notes %q, want %q", test, when, notes, note)
 				}
 			}
+			if test.clashed {
+				c.runOn(test.legacy, own, other)
+			}
 			c.runOn(test.legacy, own)
 			c.runOn(test.legacy)
 			c.runOn(test.legacy, other)
 			expect("after the removal", "NXDOMAIN", test.recreated, test.note)
-			c.runOn(test.legacy, own, other)
+			if test.clashed {
+				c.runOn(test.legacy, own, other)
+			} else {
+				c.runOn(test.legacy)
+				c.runOn(test.legacy, own)
+			}
 			expect("after its return", "own", "own", "")
+			c.runOn(test.legacy)
 			c.runOn(test.legacy, other)
 			time.Sleep(reservationTime - time.Second)
 			c.runOn(test.legacy, other)
@@ -104,5 +115,17 @@ func TestJobsDoNotDisplaceReservations(t *testing.T) {
 	c.register(other)
 	if got := c.resolve(t.Context(), "db", shop(4)); got != "NXDOMAIN" {
 		t.Errorf("db is %q", got)
+	}
+}
+
+func TestNameOfJobIsNotContested(t *testing.T) {
+	c, shared, shop, _ := testResolver()
+	job := Container{Name: "job", Project: "shop", Addr: shared(2), Aliases: []string{"job"}}
+	named := job
+	named.Network, named.Addr = "shop", shop(2)
+	c.register(job, named)
+	c.register()
+	if got := c.askers.names.contested(); len(got) > 0 {
+		t.Errorf("got %+v, want none", got)
 	}
 }

@@ -78,11 +78,6 @@ func TestStoppedContainerKeepsItsNameInItsProject(t *testing.T) {
 		a.awaitLookup(web, "db", "NXDOMAIN")
 		a.run("docker", "rm", "-f", web)
 		start(a, "shop", "web")
-		if network != "meshkv" {
-			a.awaitLookup(web, "db", "NXDOMAIN")
-			a.daemon.stop(syscall.SIGTERM)
-			a.startDaemon()
-		}
 		a.awaitLookup(web, "db", b.adopt(other, network).addr.String())
 	}
 }
