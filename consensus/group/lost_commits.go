@@ -14,7 +14,9 @@ type checkedLog struct {
 func (l checkedLog) DeleteRange(from, to uint64) error {
 	g := l.g
 	first, err := l.FirstIndex()
-	if err != nil || from <= first { // Raft is deleting entries that a snapshot has replaced
+	// Raft also deletes the entries that a snapshot has replaced. It starts at the first one, which
+	// identifies such a call if the snapshots cannot be listed.
+	if newest := g.snapshots.newest(); err != nil || from <= newest || newest == 0 && from <= first {
 		return l.asyncLog.DeleteRange(from, to)
 	}
 	applied := from <= g.applier.applied()
