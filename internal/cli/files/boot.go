@@ -101,7 +101,7 @@ func (s *syncer) awaitsService() bool { return s.reloadErr != nil && !s.triedFal
 // handleFailedStart repeats the failed reload of an untried push while the service may be starting.
 // After that, it tries the fallback, but only once, so that the files of a stopped service do not keep changing.
 func (s *syncer) handleFailedStart(ctx context.Context) {
-	if time.Since(s.began) < startTimeout {
+	if !s.overdue && time.Since(s.began) < startTimeout {
 		s.repairAt, s.repairReload = time.Time{}, retryTimer{}
 		return
 	}
