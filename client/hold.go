@@ -67,8 +67,8 @@ const (
 // grace period of two seconds to reconnect.
 //
 // If the connection breaks, the node restarts, or the Client moves to another node, the hold creates
-// the entry again by itself, at the node to which the Client is then connected. ctx limits only the first
-// creation. Closing the Client closes the hold.
+// the entry again by itself, at the node to which the Client is then connected. If that node refuses it after a
+// move, it stays at the old one. ctx limits only the first creation. Closing the Client closes the hold.
 //
 // If the entry cannot be created again within three seconds, for example because the node's disk
 // is full, the hold reports the cause to [DialOptions.Logger] as an error, and keeps trying.
@@ -166,11 +166,16 @@ func (h *remoteHold) serve(ctx context.Context, conn *holdConn) (next *holdConn,
 	following, stop := context.WithCancel(ctx)
 	var follower sync.WaitGroup
 	follower.Go(func() {
-		for h.c.awaitMove(conn.addr, following.Done()) {
-			if opened, err := h.open(following); err == nil {
+		for reported := error(nil); h.c.awaitMove(conn.addr, following.Done()); {
+			opened, err := h.open(following)
+			if err == nil {
 				next = opened
 				conn.net.Close()
 				return
+			}
+			if !sameCode(err, reported) && following.Err() == nil {
+				reported = err
+				h.c.opts.Logger.Error("failed to move a held entry to the client's new node; retrying", "err", err)
 			}
 			if wait.Sleep(following, followDelay) != nil {
 				return
