@@ -190,24 +190,24 @@ func (a *app) wait(ctx context.Context, keyspace string, safeToStop bool) error 
 			if err := context.Cause(outer); err != nil {
 				return err
 			}
-			return a.waitTimeout(reason)
+			return reason.timedOut(a.timeout, a.startAdvice)
 		case <-ticker.C:
 		}
 	}
 }
 
-// waitTimeout returns the error of a wait that has timed out. It has the advice of the reason's cause, but
+// timedOut returns the error of a wait that has ended on u. It has the advice of the cause, but
 // not its class, which would change the exit code.
-func (a *app) waitTimeout(reason unmet) error {
-	err := fmt.Errorf("%w after %v, waiting for: %s", client.ErrTimeout, a.timeout, reason.text)
-	if errors.As(reason.cause, new(remote.UnreachableError)) { // more time would not start the node
+func (u unmet) timedOut(after time.Duration, startAdvice func() string) error {
+	err := fmt.Errorf("%w after %v, waiting for: %s", client.ErrTimeout, after, u.text)
+	if errors.As(u.cause, new(remote.UnreachableError)) { // more time would not start the node
 		classes := errors.Join(err, client.ErrUnavailable)
-		if errors.Is(reason.cause, fs.ErrPermission) {
+		if errors.Is(u.cause, fs.ErrPermission) {
 			classes = errors.Join(classes, fs.ErrPermission)
 		}
-		return &usererr.Error{Text: err.Error() + "; " + a.startAdvice(), Cause: classes}
+		return &usererr.Error{Text: err.Error() + "; " + startAdvice(), Cause: classes}
 	}
-	if fix, ok := usererr.Fix(reason.cause); ok {
+	if fix, ok := usererr.Fix(u.cause); ok {
 		return usererr.WithFix(err, fix)
 	}
 	return err
