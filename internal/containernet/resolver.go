@@ -241,7 +241,19 @@ func (c *catalogCopy) generated(name string, from netip.Addr) bool {
 
 // usable omits the instances to which a name should not lead.
 func (c *catalogCopy) usable(instances []client.ServiceInstance) []client.ServiceInstance {
-	return withoutStarting(c.askers.quarantine.withoutOutdated(instances))
+	return withoutUnreachable(withoutStarting(c.askers.quarantine.withoutOutdated(instances)))
+}
+
+// withoutUnreachable omits the instances that are only presumed alive, if a healthy one is left. The catalog does
+// that within one service, but the replicas behind an alias are services with different names.
+func withoutUnreachable(instances []client.ServiceInstance) []client.ServiceInstance {
+	if !slices.ContainsFunc(instances, services.PresumedAlive) {
+		return instances
+	}
+	if rest := slices.DeleteFunc(slices.Clone(instances), services.PresumedAlive); slices.ContainsFunc(rest, isHealthy) {
+		return rest
+	}
+	return instances
 }
 
 func (c *catalogCopy) internal(network string) bool {

@@ -142,6 +142,16 @@ func (l *liveness) verdict(name string) verdict {
 	return unreachable
 }
 
+// presumedAliveOutput is the output of the membership check of a node that is presumed alive. Clients
+// have no other sign of that state, so it must not change.
+const presumedAliveOutput = "The node is presumed alive: the node that answered has no stable contact with its cluster."
+
+// PresumedAlive reports whether the node of an instance has not answered, and passes only because the
+// node that has returned the instance may be cut off.
+func PresumedAlive(i client.ServiceInstance) bool {
+	return len(i.Node.Checks) > 0 && i.Node.Checks[0].Output == presumedAliveOutput
+}
+
 // nodeOf describes a member that is not gone. own is the record with its own checks, or nil.
 func nodeOf(m Member, v verdict, own *record) client.ServiceNode {
 	membership := client.CheckResult{ID: membershipCheck, Name: "Membership", Type: client.CheckTypeMembership, Status: client.CheckPassing, Output: "The node is alive."}
@@ -149,7 +159,7 @@ func nodeOf(m Member, v verdict, own *record) client.ServiceNode {
 	case failed:
 		membership.Status, membership.Output = client.CheckCritical, "The node has failed or is unreachable."
 	case unreachable, unknown:
-		membership.Output = "The node is presumed alive: the node that answered has no stable contact with its cluster."
+		membership.Output = presumedAliveOutput
 	}
 	n := client.ServiceNode{Name: m.Name, Address: m.Address, Zone: m.Zone, Checks: []client.CheckResult{membership}}
 	if own != nil {
