@@ -51,7 +51,9 @@ func tablesFor(h containernet.Host) []table {
 		input = slices.Concat([]string{fmt.Sprintf("-s %v -i %s -j DROP", named, tunnel)}, input, acceptDNS(h, h.TunnelAddr(), namedBridges))
 		source = append(source,
 			fmt.Sprintf("-s %v -o %s -j ACCEPT", block, tunnel),
-			fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", block, named, namedBridges))
+			fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", block, named, namedBridges),
+			// The container that publishes a port may be on the client's network too, and would reply there directly.
+			fmt.Sprintf("-s %v -o %s -m conntrack --ctstate DNAT -j MASQUERADE", block, namedBridges))
 		if len(h.Policy.AllowedRoutes) > 0 {
 			source = append(source, fmt.Sprintf("-s %v ! -o %s -m addrtype ! --dst-type LOCAL -j MASQUERADE", block, namedBridges))
 		}
@@ -63,6 +65,9 @@ func tablesFor(h containernet.Host) []table {
 		fmt.Sprintf("-o %s -j DROP", tunnel),
 		// A neighbor that uses this host as its router reaches only published ports.
 		fmt.Sprintf("! -i %s -o %[1]s -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP", bridge))
+	if h.Runtime == containernet.Docker {
+		forward = append(forward, acceptPublished(h)...)
+	}
 	if h.Runtime == containernet.CNI { // Docker and podman allow outbound traffic and published ports themselves
 		forward = append(forward,
 			fmt.Sprintf("-s %v -i %s -j ACCEPT", own, bridge),
@@ -72,6 +77,17 @@ func tablesFor(h containernet.Host) []table {
 		}
 	}
 	return []table{{"filter", []chain{{"FORWARD", forward}, {"INPUT", input}}}, {"nat", []chain{{"POSTROUTING", source}}}}
+}
+
+// acceptPublished lets containers reach the ports that their host publishes on other bridges. Docker
+// isolates its bridges, and sends such connections through its proxy only for the networks that it masquerades.
+func acceptPublished(h containernet.Host) []string {
+	const accept = "-i %s -o %s -m conntrack --ctstate DNAT%s -j ACCEPT"
+	rules := []string{fmt.Sprintf(accept, ownDevices, ownDevices, "")} // earlier rules have handled the tunnels
+	for _, other := range engineBridges(h) {
+		rules = append(rules, fmt.Sprintf(accept, ownDevices, other, ""), fmt.Sprintf(accept, other, ownDevices, " --ctdir REPLY"))
+	}
+	return rules
 }
 
 func acceptDNS(h containernet.Host, resolver netip.Addr, bridge string) (rules []string) {
