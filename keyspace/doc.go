@@ -41,6 +41,6 @@
 //	mirror.go                          read-only replica of a strong keyspace
 //	drop.go, reopen.go, handoff.go     dropping and rebuilding a replica
 //	renew.go, ephemeral.go             switching to a new incarnation
-//	bounded_quota.go, bounded_heir.go  transferring the quota of bounded counters
+//	bounded_*.go                       transferring the quota of bounded counters
 //	survey.go, seals.go                sealing closed incarnations
 package keyspace

@@ -151,7 +151,7 @@ type Keyspace struct {
 	lifetimes    *lifetimes
 	ephemerals   ownEphemerals                 // ephemeral cells that this process wrote
 	bounded      shrink.Map[string, struct{}]  // keys of bounded counters
-	inheritable  *shrink.Map[string, struct{}] // keys of the bounded counters that QuotaHeir.Inherit has yet to check; nil before its first call
+	inheritable  *shrink.Map[string, struct{}] // keys of the bounded counters that QuotaSuccessor.Inherit has yet to check; nil before its first call
 	losers       loserTimes
 	local        bool                         // the change in progress comes from a local call, not from a peer
 	lost         bool                         // Env.Lost has been told that a new writer ID is needed, and Renew has not been called yet

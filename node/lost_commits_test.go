@@ -9,8 +9,8 @@ import (
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
-// s1 and s3 commit a write. s3 then returns from an older copy of its disk, and forms a quorum
-// with s2. Only s1 can notice the loss.
+// The leader s1 and s3 commit a write. s3 then returns from an older copy of its disk, and forms a
+// quorum with s2. Only s1 can notice the loss.
 func TestRolledBackVoterCausesWarning(t *testing.T) {
 	t.Parallel()
 	for name, restarts := range map[string]bool{"the witness restarts": true, "the witness is cut off": false} {
@@ -18,8 +18,10 @@ func TestRolledBackVoterCausesWarning(t *testing.T) {
 			t.Parallel()
 			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 				all := c.Form(nodetest.Shape{Servers: 3})
-				s1, s2, s3 := all[0], all[1], all[2]
 				c.CreateStrong("st", 3)
+				leader := must(all[0].Node.StrongInfo(t.Context(), "st")).Leader
+				at := slices.IndexFunc(all, func(m *nodetest.Machine) bool { return m.Name() == leader })
+				s1, s2, s3 := all[at], all[(at+1)%3], all[(at+2)%3]
 				mustPut(t, open(t, s1, "st"), "k", "old", nil)
 				warns := func() bool {
 					return slices.ContainsFunc(must(s1.Node.Status(t.Context())).Problems(), func(p problem.Problem) bool { return p.Code == problem.WritesLost })
@@ -33,7 +35,7 @@ func TestRolledBackVoterCausesWarning(t *testing.T) {
 					t.Fatal("s1 warns before the rollback")
 				}
 
-				c.Net.Isolate("s1")
+				c.Net.Isolate(s1.Name())
 				s3.Crash()
 				if restarts {
 					s1.Crash()

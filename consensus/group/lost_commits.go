@@ -4,7 +4,8 @@ package group
 //
 // Raft never does so, provided that no voter forgets what it has acknowledged. A voter that starts
 // from an old copy of its disk does forget, and can help to elect a leader that lacks a committed
-// entry. Only the replicas that still have the entry can notice the loss.
+// entry. Only the replicas that still have the entry can notice the loss, and not if the voter has
+// also forgotten an election, so that the new entries have the same term.
 type checkedLog struct {
 	*asyncLog
 	g *Group

@@ -78,6 +78,10 @@ func TestStoppedContainerKeepsItsNameInItsProject(t *testing.T) {
 		a.awaitLookup(web, "db", "NXDOMAIN")
 		a.run("docker", "rm", "-f", web)
 		start(a, "shop", "web")
+		if network != "meshkv" { // the name has clashed there
+			a.daemon.stop(syscall.SIGTERM)
+			a.startDaemon()
+		}
 		a.awaitLookup(web, "db", b.adopt(other, network).addr.String())
 	}
 }

@@ -33,7 +33,7 @@ const catchUpTime = 5 * time.Second
 // RecordCleanStop lets the node's next run inherit the quota of this one. The caller must have
 // closed the store.
 func (m *Manager) RecordCleanStop() {
-	hasCounters := func(ks *keyspace.Keyspace) bool { return keyspace.QuotaHeir{Keyspace: ks}.HasCounters() }
+	hasCounters := func(ks *keyspace.Keyspace) bool { return keyspace.QuotaSuccessor{Keyspace: ks}.HasCounters() }
 	if !m.ownsDataDir() || !slices.ContainsFunc(m.cfg.Replicas.Keyspaces(), hasCounters) {
 		return
 	}
@@ -95,10 +95,10 @@ func (m *Manager) InheritQuota() {
 		return
 	}
 	for _, r := range m.cfg.Replicas.All() {
-		heir := keyspace.QuotaHeir{Keyspace: r.Keyspace}
+		successor := keyspace.QuotaSuccessor{Keyspace: r.Keyspace}
 		synced := r.State() == knowledge.Synced && r.Complete() && !r.Leaving()
-		if synced && heir.Due() && m.allReplicasRun(r.ID.Name) {
-			heir.Inherit(m.cfg.Now(), *stopped)
+		if synced && successor.Due() && m.allReplicasRun(r.ID.Name) {
+			successor.Inherit(m.cfg.Now(), *stopped)
 		}
 	}
 }
