@@ -274,8 +274,9 @@ func mayBeOutdated(ctx context.Context, c administrator) bool {
 	if alive > 1 || silent > 0 {
 		return alive <= 1
 	}
-	status, err := c.Status(ctx) // right after its start, a node lists no other members
-	return err == nil && !status.Ready
+	// Right after its start, a node lists no other members. Without seeds, it may be a new cluster's only server.
+	status, err := c.Status(ctx)
+	return err == nil && !status.Ready && len(status.Seeds) > 0
 }
 
 // expiryOf formats the expiry time of a client's newest token. It returns "" if the
