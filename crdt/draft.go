@@ -24,6 +24,8 @@ var (
 	ErrNotCreated = errors.New("does not exist")
 )
 
+var errTooManyRemovals = fmt.Errorf("%w: it removes more than %d values or elements: split it into smaller batches", ErrBatchSize, MaxRemoves)
+
 // maxRemovedScan is the largest number of removed cells that a draft searches linearly.
 // With more cells, the draft builds the map removedSet.
 const maxRemovedScan = 16
@@ -45,6 +47,7 @@ type Draft struct {
 	maxKey    string      // highest key ever added to this draft
 	index     *addedIndex // index of the added cells; built on the first lookup in a large draft
 	removed   []*Cell     // cells of the replica to remove
+	removals  int         // the number of those that count toward MaxRemoves; several adds of a set element count once
 	// logs describes each log that this draft has trimmed to its capacity, by key. Any
 	// other removal from a log deletes that log from this cache.
 	logs       map[string]*draftLog
@@ -87,7 +90,8 @@ func (d *Draft) reset() {
 }
 
 // Commit applies the draft and returns the ops to replicate: one op, or none if the
-// draft changed nothing.
+// draft changed nothing. If the removed set elements have more adds than one op may
+// remove, further ops remove the rest.
 func (r *Replica) Commit(d *Draft) []*Op {
 	if d.r != r || d.seq < r.seq {
 		panic("crdt: Commit called with a Draft that is stale or belongs to another Replica")
@@ -100,8 +104,9 @@ func (r *Replica) Commit(d *Draft) []*Op {
 		removes [1]Span
 		ops     [1]*Op
 	}
+	removed, surplus := d.splitRemoved()
 	op := &one.op
-	op.HLC, op.Removes = d.at, spansOf(d.removed, &one.removes)
+	op.HLC, op.Removes = d.at, spansOf(removed, &one.removes)
 	first := r.seq + 1
 	n := len(d.added)
 	switch {
@@ -128,8 +133,25 @@ func (r *Replica) Commit(d *Draft) []*Op {
 	}
 	r.seq = op.Dot.Seq
 	r.Apply(op)
+	ops := append(append(one.ops[:0], op), r.remove("", surplus, d.at)...)
 	d.reset()
-	return append(one.ops[:0], op)
+	return ops
+}
+
+// splitRemoved returns the cells that the draft's op removes, and the sorted dots of those that do not fit in it.
+func (d *Draft) splitRemoved() (removed []*Cell, surplus []Dot) {
+	if len(d.removed) <= MaxRemoves {
+		return d.removed, nil
+	}
+	for i, c := range d.removed {
+		if i > 0 && sameElement(d.removed[i-1], c) {
+			surplus = append(surplus, c.Dot)
+		} else {
+			removed = append(removed, c)
+		}
+	}
+	slices.SortFunc(surplus, Dot.Compare)
+	return removed, surplus
 }
 
 // Added yields the cells that Commit will add, in ascending dot order.
@@ -331,8 +353,11 @@ func (d *Draft) remove(c *Cell) error {
 		}
 		return nil
 	}
-	if len(d.removed) == MaxRemoves {
-		return fmt.Errorf("%w: it removes more than %d values or elements: split it into smaller batches", ErrBatchSize, MaxRemoves)
+	if len(d.removed) == 0 || !sameElement(d.removed[len(d.removed)-1], c) {
+		d.removals++
+	}
+	if d.removals > MaxRemoves {
+		return errTooManyRemovals
 	}
 	if d.removed = append(d.removed, c); d.removedSet != nil {
 		d.removedSet[c.Dot] = struct{}{}
@@ -344,10 +369,15 @@ func (d *Draft) remove(c *Cell) error {
 // removeAll calls remove for each of cells.
 func (d *Draft) removeAll(cells iter.Seq[*Cell]) error {
 	var all []*Cell // collect first: removing cells would disturb the iteration
+	removals := 0
 	for c := range cells {
-		if all = append(all, c); len(all) > MaxRemoves+MaxBatchCells {
-			return fmt.Errorf("%w: it removes more than %d values or elements: split it into smaller batches", ErrBatchSize, MaxRemoves)
+		if len(all) == 0 || !sameElement(all[len(all)-1], c) {
+			removals++
 		}
+		if removals > MaxRemoves+MaxBatchCells {
+			return errTooManyRemovals
+		}
+		all = append(all, c)
 	}
 	for _, c := range all {
 		if err := d.remove(c); err != nil {

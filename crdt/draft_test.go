@@ -174,6 +174,46 @@ func TestBatchBounds(t *testing.T) {
 	}
 }
 
+func TestElementWithManyAddsIsOneRemoval(t *testing.T) {
+	const writers, elements = 6, 900
+	each := func(edit func(d *Draft, element string) error) func(*Draft) error {
+		return func(d *Draft) (err error) {
+			for i := 0; i < elements && err == nil; i++ {
+				err = edit(d, fmt.Sprint(i))
+			}
+			return err
+		}
+	}
+	for name, tc := range map[string]struct {
+		edit  func(*Draft) error
+		cells int
+	}{
+		"remove": {each(func(d *Draft, e string) error { _, err := d.SetRemove("s", e); return err }), 0},
+		"add":    {each(func(d *Draft, e string) error { return d.SetAdd("s", e, Lifetime{}) }), elements},
+		"delete": {func(d *Draft) error { return d.Delete("s") }, 0},
+	} {
+		r, peer := newReplica(100), newReplica(101)
+		for inc := range Inc(writers) {
+			op := change(t, newReplica(inc+1), 1, each(func(d *Draft, e string) error { return d.SetAdd("s", e, Lifetime{Flags: FlagEphemeral}) }))
+			r.Apply(op)
+			peer.Apply(op)
+		}
+		d := r.Draft(2, func(*Cell) bool { return true })
+		if err := tc.edit(d); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		for _, op := range r.Commit(d) {
+			if n := op.Removes.Len(); n > MaxRemoves {
+				t.Errorf("%s: an op removes %d cells, which peers reject", name, n)
+			}
+			peer.Apply(op)
+		}
+		if local, remote := r.Cells().Len(), peer.Cells().Len(); local != tc.cells || remote != tc.cells {
+			t.Errorf("%s: got %d cells, and %d at the peer, want %d", name, local, remote, tc.cells)
+		}
+	}
+}
+
 func TestSetIsAddWins(t *testing.T) {
 	a, b := newReplica(1), newReplica(2)
 	add := change(t, a, 1, func(d *Draft) error {

@@ -73,7 +73,7 @@ func (d *Draft) trimLog(key string, more int) error {
 		log = &draftLog{entries: d.countCells(key, KindLog) - len(caps)}
 	}
 	caps = slices.DeleteFunc(caps, func(c *Cell) bool { return !d.isNew(c) && !d.visible(c) }) // they have expired with the key
-	n := min(max(log.entries+more-logCap(caps), 0), MaxRemoves-len(d.removed))
+	n := min(max(log.entries+more-logCap(caps), 0), MaxRemoves-d.removals)
 	if n > len(log.oldest) {
 		// Each search first skips the entries that the draft has removed. Reading as many
 		// entries ahead as it has appended keeps the total cost linear.

@@ -30,10 +30,6 @@ func (d *Draft) SetAdd(key, element string, life Lifetime) error {
 	return d.add(add)
 }
 
-// maxOwners limits how many other writers' ephemeral adds of an element survive an add, so that one
-// op can still remove them all.
-const maxOwners = MaxRemoves / 2
-
 // replacedBy returns those of the cells at one path that a write by inc replaces. It reuses the
 // slice. A write replaces all cells, except that ephemeral adds of a set element by different writers
 // coexist, so that the element stays while any of its writers is alive.
@@ -41,14 +37,12 @@ func replacedBy(inc Inc, kind Kind, flags Flags, cells []*Cell) []*Cell {
 	if kind != KindSet || flags&FlagEphemeral == 0 {
 		return cells
 	}
-	kept := 0
-	return slices.DeleteFunc(cells, func(c *Cell) bool {
-		if c.Kind != KindSet || !c.Ephemeral() || c.Dot.Inc == inc {
-			return false
-		}
-		kept++
-		return kept <= maxOwners
-	})
+	return slices.DeleteFunc(cells, func(c *Cell) bool { return c.Kind == KindSet && c.Ephemeral() && c.Dot.Inc != inc })
+}
+
+// sameElement reports whether a and b are adds of the same set element.
+func sameElement(a, b *Cell) bool {
+	return a.Kind == KindSet && b.Kind == KindSet && a.Path == b.Path && a.Key == b.Key && !a.Annotation() && !b.Annotation()
 }
 
 // SetRemove removes the locally observed adds of an element, and reports whether the
