@@ -75,11 +75,11 @@ func (h *host) dialFrom(source netip.Addr, port uint16) (conn net.Conn) {
 }
 
 // publish lets a stand-in listen, and publishes that port as the plugin portmap does.
-func (c *container) publish(port string) {
-	var l net.Listener
+func (c *container) publish(port string) (l net.Listener) {
 	must(c.host.t, c.ns.Do(func() (err error) { l, err = net.Listen("tcp4", ":"+port); return err }))
 	c.host.t.Cleanup(func() { l.Close() })
 	c.host.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", c.host.addr.String(), "-p", "tcp", "--dport", port, "-j", "DNAT", "--to", c.addr.String()+":"+port)
+	return l
 }
 
 // runScript starts a container that runs a script, with meshkv's name server.

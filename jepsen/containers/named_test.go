@@ -40,7 +40,13 @@ func (h *host) segment(network string) containernet.Segment {
 func (h *host) endpointOn(network string) *container {
 	s := h.segment(network)
 	h.run("sh", "-ec", fmt.Sprintf("ip link add %s up type bridge; ip addr add %v/%d dev %[1]s", s.Bridge, s.Gateway(), s.Subnet.Bits()))
-	c := &container{host: h, name: network, ns: newNamespace(), addr: s.Gateway().Next()}
+	return h.endpointAt(network, s.Gateway().Next())
+}
+
+// endpointAt is like endpointOn, for a network that already has its bridge.
+func (h *host) endpointAt(network string, addr netip.Addr) *container {
+	s := h.segment(network)
+	c := &container{host: h, name: network, ns: newNamespace(), addr: addr}
 	must(h.t, c.ns.Create())
 	must(h.t, netlab.Plug(h.ns, s.Bridge, netlab.Port{Name: c.ns.Name, Inside: c.ns, Link: "eth0", Addr: netip.PrefixFrom(c.addr, s.Subnet.Bits()), MTU: 1420, Gateway: s.Gateway()}))
 	return c

@@ -3,7 +3,10 @@
 package containers
 
 import (
+	"context"
 	"fmt"
+	"net"
+	"net/netip"
 	"testing"
 
 	"github.com/meshkv/meshkv/internal/containernet"
@@ -22,6 +25,28 @@ func TestPublishedPortsOfOwnHost(t *testing.T) {
 	for _, from := range networks[1:] {
 		for i, to := range networks {
 			a.awaitOutput(to+"!", "docker", "exec", "on-"+from, "/bin/sh", "-c", fmt.Sprintf(`echo "$(timeout 2 wget -qO- %v:%d)!"`, a.addr, 7000+i))
+		}
+	}
+}
+
+// The server sees the client's address, whether or not it is on the client's network too.
+func TestPublishedPortKeepsTheSourceAddress(t *testing.T) {
+	h, back, front := newTwoLegged(t)
+	onBack, onFront := h.endpointAt("back", back.addr.Next()), h.endpointAt("front", front.addr.Next())
+	listeners := map[uint16]net.Listener{80: back.publish("80"), 81: front.publish("81"), 82: onBack.publish("82")}
+	clients := map[uint16]*container{80: onFront, 81: onBack, 82: onFront}
+	h.startDaemon()
+	ctx, cancel := context.WithTimeout(t.Context(), awaitTimeout)
+	defer cancel()
+	for port, client := range clients {
+		conn, err := client.ns.DialContext(ctx, "tcp4", netip.AddrPortFrom(h.addr, port).String())
+		must(t, err)
+		defer conn.Close()
+		accepted, err := listeners[port].Accept()
+		must(t, err)
+		defer accepted.Close()
+		if got := netip.MustParseAddrPort(accepted.RemoteAddr().String()).Addr(); got != client.addr {
+			t.Errorf("port %d: the server sees %v, want %v", port, got, client.addr)
 		}
 	}
 }

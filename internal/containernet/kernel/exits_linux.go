@@ -20,6 +20,7 @@ const displacedTable = firstTable
 // An exit is the connection of a container to a bridge of the host.
 type exit struct {
 	addr, gateway netip.Addr
+	subnet        netip.Prefix
 	link          int
 	own           bool // its network is one of meshkv's
 	internal      bool // its network, of meshkv or of the engine, does not lead to the outside
@@ -62,7 +63,7 @@ func findExits(h containernet.Host, segments []containernet.Segment, hostAddrs, 
 		if link, err := netlink.LinkByIndex(a.LinkIndex); err != nil || link.Type() != "veth" || link.Attrs().Flags&net.FlagUp == 0 {
 			continue
 		}
-		e := exit{addr: prefix.Addr(), gateway: addrOf(hostAddrs[i].IP), link: a.LinkIndex, internal: !h.LeadsOutside(prefix.Addr())}
+		e := exit{addr: prefix.Addr(), gateway: addrOf(hostAddrs[i].IP), subnet: prefix.Masked(), link: a.LinkIndex, internal: !h.LeadsOutside(prefix.Addr())}
 		if at := slices.IndexFunc(segments, func(s containernet.Segment) bool { return s.Subnet.Contains(e.addr) }); at >= 0 {
 			e.own, e.internal = true, segments[at].Internal
 		}

@@ -51,9 +51,7 @@ func tablesFor(h containernet.Host) []table {
 		input = slices.Concat([]string{fmt.Sprintf("-s %v -i %s -j DROP", named, tunnel)}, input, acceptDNS(h, h.TunnelAddr(), namedBridges))
 		source = append(source,
 			fmt.Sprintf("-s %v -o %s -j ACCEPT", block, tunnel),
-			fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", block, named, namedBridges),
-			// The container that publishes a port may be on the client's network too, and would reply there directly.
-			fmt.Sprintf("-s %v -o %s -m conntrack --ctstate DNAT -j MASQUERADE", block, namedBridges))
+			fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", block, named, namedBridges))
 		if len(h.Policy.AllowedRoutes) > 0 {
 			source = append(source, fmt.Sprintf("-s %v ! -o %s -m addrtype ! --dst-type LOCAL -j MASQUERADE", block, namedBridges))
 		}

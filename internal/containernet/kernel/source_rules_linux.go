@@ -19,20 +19,19 @@ import (
 // The rules directly precede that of the main table, so those of a VPN in the container still apply. They
 // match only the published ports and the resolver, so the container's own connections always follow its default route.
 const (
-	// resolverPriority routes DNS queries by their source address. Clients such as nginx keep one socket,
-	// and with it one source address, while the routes change.
-	resolverPriority = 32763
-	specificPriority = 32764 // looks up the main table, without its default route
-	sourcePriority   = 32765 // looks up the table of the source address
+	destinationPriority = 32763 // looks up the table of the source address, for destinations that have a specific route
+	specificPriority    = 32764 // looks up the main table, without its default route
+	sourcePriority      = 32765 // looks up the table of the source address
 )
 
 // dynamicAddrSysctl lets a TCP socket that is still connecting choose a new source address if its own has no route.
 const dynamicAddrSysctl = "/proc/sys/net/ipv4/ip_dynaddr"
 
-// A sourceRule is a routing rule in a container. Without a table, it rejects packets. Without ports, it matches DNSAddr.
+// A sourceRule is a routing rule in a container. Without a table, it rejects packets.
 type sourceRule struct {
 	from  netip.Addr
-	ports portRange
+	to    netip.Prefix // optional
+	ports portRange    // the source ports; optional
 	table int
 }
 
@@ -47,11 +46,12 @@ func (r sourceRule) netlink() *netlink.Rule {
 		return n
 	}
 	n.Priority, n.Src = sourcePriority, vxlan.IPNet(netip.PrefixFrom(r.from, 32))
-	if r.ports == (portRange{}) {
-		n.Priority, n.Dst = resolverPriority, vxlan.IPNet(netip.PrefixFrom(containernet.DNSAddr, 32))
-		return n
+	if r.to.IsValid() {
+		n.Priority, n.Dst = destinationPriority, vxlan.IPNet(r.to)
 	}
-	n.IPProto, n.Sport = r.ports.protocol, netlink.NewRulePortRange(r.ports.first, r.ports.last)
+	if r.ports != (portRange{}) {
+		n.IPProto, n.Sport = r.ports.protocol, netlink.NewRulePortRange(r.ports.first, r.ports.last)
+	}
 	if r.table == 0 {
 		n.Type = unix.FR_ACT_UNREACHABLE
 	}
@@ -67,12 +67,17 @@ func listSourceRules() (own []sourceRule, supported bool, err error) {
 	for _, r := range rules {
 		switch {
 		case r.Protocol != unix.RTPROT_KERNEL:
-		case r.Priority == resolverPriority && r.Src != nil:
-			own = append(own, sourceRule{from: addrOf(r.Src.IP), table: r.Table})
 		case r.Priority == specificPriority:
 			own = append(own, specificRule)
-		case r.Priority == sourcePriority && r.Src != nil && r.Sport != nil:
-			own = append(own, sourceRule{addrOf(r.Src.IP), portRange{r.IPProto, r.Sport.Start, r.Sport.End}, r.Table})
+		case r.Src != nil && (r.Priority == destinationPriority && r.Dst != nil || r.Priority == sourcePriority && r.Sport != nil):
+			found := sourceRule{from: addrOf(r.Src.IP), table: r.Table}
+			if r.Dst != nil {
+				found.to = vxlan.Prefix(r.Dst)
+			}
+			if r.Sport != nil {
+				found.ports = portRange{r.IPProto, r.Sport.Start, r.Sport.End}
+			}
+			own = append(own, found)
 		}
 	}
 	return own, true, err
@@ -91,7 +96,13 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 				return netlink.RouteReplace(&netlink.Route{Table: e.table(), LinkIndex: e.link, Gw: e.gateway.AsSlice()})
 			})
 		}
-		want = append(want, sourceRule{from: e.addr, table: e.table()})
+		// DNS clients such as nginx keep one socket, and with it one source address, while the routes change.
+		want = append(want, sourceRule{from: e.addr, to: netip.PrefixFrom(containernet.DNSAddr, 32), table: e.table()})
+		for _, other := range exits {
+			if other != e { // a direct reply would bypass the host's address translation
+				want = append(want, replyRules(e, other.subnet, published, have)...)
+			}
+		}
 		if e.carries(defaultsIn(unix.RT_TABLE_MAIN, routes)[0]) {
 			continue
 		}
@@ -102,7 +113,7 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 		if len(without(stalled, have)) > 0 {
 			p.add(func() error { return os.WriteFile(dynamicAddrSysctl, []byte("1"), 0) })
 		}
-		want = slices.Concat(want, replyRules(e, published, have), stalled)
+		want = slices.Concat(want, replyRules(e, netip.Prefix{}, published, have), stalled)
 	}
 	if len(want) > 0 {
 		want = slices.Insert(want, 0, specificRule)
@@ -119,14 +130,17 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 // table returns the container's routing table whose default route leads through e.
 func (e exit) table() int { return firstTable + e.link }
 
-// replyRules returns the rules for the ports that are published on e. While those are unknown, it keeps the current rules.
-func replyRules(e exit, published publishedPorts, current []sourceRule) (rules []sourceRule) {
+// replyRules returns the rules for the ports that are published on e, and the given clients; the zero prefix stands
+// for the default route. While the ports are unknown, it keeps the current rules.
+func replyRules(e exit, clients netip.Prefix, published publishedPorts, current []sourceRule) (rules []sourceRule) {
 	ports, known := published[e.addr]
 	if !known {
-		return slices.DeleteFunc(slices.Clone(current), func(r sourceRule) bool { return r.from != e.addr || r.table != e.table() || r.ports == portRange{} })
+		return slices.DeleteFunc(slices.Clone(current), func(r sourceRule) bool {
+			return r.from != e.addr || r.to != clients || r.table != e.table() || r.ports == portRange{}
+		})
 	}
 	for _, r := range portRanges(ports) {
-		rules = append(rules, sourceRule{e.addr, r, e.table()})
+		rules = append(rules, sourceRule{e.addr, clients, r, e.table()})
 	}
 	return rules
 }
