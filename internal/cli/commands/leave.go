@@ -36,7 +36,6 @@ func (a *app) leaveCommand() *cobra.Command {
 				"or pass its API address as --addr; if it has failed, run 'meshkv force-leave %[1]s'", display.Printable(args[0]))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			a.addr, _, _ = strings.Cut(a.addr, ",") // a failover would remove another node
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error { return a.leave(ctx, c, force) })
 		},
 	}
@@ -91,6 +90,9 @@ func (a *app) leave(ctx context.Context, c remote.Node, force bool) error {
 		return stillInProgress(ctx, fmt.Errorf("leave: %w", err), "the node leaves once its replicas have moved; 'meshkv status' shows the progress")
 	}
 	note := "its ephemeral keys were deleted; its data directory is intact, so it rejoins if its agent starts again"
+	if strings.Contains(a.addr, ",") {
+		note = display.Printable(st.Name) + " was the first of the listed addresses to respond; to remove a node that is down, use 'meshkv force-leave'\n" + note
+	}
 	if st.Members[client.MemberAlive] == 1 {
 		note += "\nit reached no other member, so that directory may have the only copy of its data"
 	}

@@ -175,12 +175,12 @@ func TestServerRejoinsAsOrdinaryNode(t *testing.T) {
 	})
 }
 
-func TestLeaveDoesNotFailOver(t *testing.T) {
+func TestLeaveWithSeveralAddressesNamesTheNode(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		one := bed.newAgent("host-1").start()
-		if r := bed.meshkv("leave", "--addr", bed.deadAddr()+","+one.http); r.code != codeUnavailable {
-			t.Errorf("got %+v, want exit code %d", r, codeUnavailable)
+		r := bed.meshkv("leave", "--addr", bed.deadAddr()+","+one.http)
+		if r.code != 0 || !strings.Contains(r.stderr, "host-1 was the first of the listed addresses to respond") {
+			t.Errorf("got %+v, want a note that names host-1", r)
 		}
-		bed.must("put", "app/k", "v", "--addr", one.http)
 	})
 }
