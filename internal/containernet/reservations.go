@@ -123,8 +123,8 @@ func (t *claimTable) update() {
 		running := t.catalog.scopes[k.name]
 		isService := t.catalog.services[k.name] && len(running) == 0 // a container is a service too
 		c.contested = c.contested || isService || slices.ContainsFunc(running, func(s scope) bool { return s.project != k.project })
-		isRival := func(s scope) bool { return s.network == k.network && s.project != "" && s.project != k.project }
-		c.Clashed = c.Clashed || c.Lost.IsZero() && k.network != "" && slices.ContainsFunc(running, isRival)
+		isOtherProject := func(s scope) bool { return s.network == k.network && s.project != "" && s.project != k.project }
+		c.Clashed = c.Clashed || c.Lost.IsZero() && k.network != "" && slices.ContainsFunc(running, isOtherProject)
 		switch {
 		case c.Lost.IsZero():
 			next[k.name] = append(next[k.name], c)
