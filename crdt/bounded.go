@@ -178,21 +178,21 @@ func (b *bounded) bound() int64 {
 
 // quota returns how much the writer inc may subtract or transfer.
 func (b *bounded) quota(inc Inc) uint64 {
+	have, spent := b.balance(inc)
+	return have - min(have, spent)
+}
+
+// balance returns the quota that the writer inc has ever had, and how much of it inc has spent.
+func (b *bounded) balance(inc Inc) (have, spent uint64) {
 	w := b.rows[inc]
-	have, spent := w.plus, w.minus
+	have, spent = w.plus, w.minus
 	for _, n := range w.given {
-		if spent += n; spent < n {
-			return 0 // the amount spent overflowed
-		}
+		spent = saturatingAdd(spent, n)
 	}
 	for _, other := range b.rows {
-		n := other.given[inc]
-		if have += n; have < n {
-			have = math.MaxUint64
-			break
-		}
+		have = saturatingAdd(have, other.given[inc])
 	}
-	return have - min(have, spent)
+	return have, spent
 }
 
 // BoundedCreate creates a bounded counter with the given initial value and lower bound.
@@ -245,13 +245,6 @@ func (d *Draft) BoundedAdd(key string, delta int64) error {
 // It returns the same errors as BoundedAdd.
 func (d *Draft) BoundedTransfer(key string, to Inc, n uint64) error {
 	return d.transfer(key, d.r.inc, to, n)
-}
-
-// BoundedInherit transfers n units of an earlier incarnation's quota to this one. The counter keeps
-// its bound only if the earlier incarnation has ended, this replica has all of its writes, and no
-// other incarnation inherits from it.
-func (d *Draft) BoundedInherit(key string, from Inc, n uint64) error {
-	return d.transfer(key, from, d.r.inc, n)
 }
 
 func (d *Draft) transfer(key string, from, to Inc, n uint64) error {

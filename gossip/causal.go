@@ -229,8 +229,7 @@ func (r *Replicator) newDependencies() (dots crdt.Dots) {
 
 // attachSeen sets Op.Seen on newly written ops. The first op gets the dependencies
 // computed by prepareSeen, and each later op depends on the one before it.
-func (r *Replicator) attachSeen(ops []*crdt.Op) {
-	c := &r.causal
+func (c *causalState) attachSeen(ops []*crdt.Op) {
 	if !c.on || len(ops) == 0 {
 		return
 	}
@@ -411,6 +410,12 @@ func (r *Replicator) bufferCell(c *crdt.Cell) (taken bool) {
 // preserve causal order. These cells are included in [Replicator.Survey], but do not
 // appear in Changes until they are added to the replica.
 func (r *Replicator) BufferedCells() int { return len(r.causal.buffered.index) }
+
+// BufferedDots returns the dots of the ops and cells that are held back to preserve causal order.
+func (r *Replicator) BufferedDots() crdt.Dots {
+	dots := slices.Collect(maps.Keys(r.causal.buffered.index))
+	return crdt.DotsOf(slices.AppendSeq(dots, maps.Keys(r.causal.ops))...)
+}
 
 // AwaitsDependencies reports whether a linked peer may still send writes that buffered
 // cells depend on. Peers without a link are not considered. See

@@ -237,7 +237,7 @@ func (r *Replicator) write(now time.Time, at crdt.HLC, mint func() ([]*crdt.Op, 
 	}
 	r.processChanges()
 	r.noteOps(before, ops...)
-	r.attachSeen(ops)
+	r.causal.attachSeen(ops)
 	for _, op := range ops {
 		op.Author = r.author
 	}

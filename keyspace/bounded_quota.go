@@ -33,7 +33,7 @@ func (k *Keyspace) moveQuota(now time.Time, to crdt.Inc) (counters int) {
 		}
 		_, _, err := k.rep.Update(now, k.env.Clock.Now(now), k.lifetimes.visible, func(d *crdt.Draft) error { return d.BoundedTransfer(key, to, n) })
 		if err != nil {
-			k.env.Logger.Warn("cannot transfer bounded counter quota; this node's share of the counter will become unusable when the node restarts or changes its writer ID", "keyspace", k.name, "rights", n, "err", err)
+			k.env.Logger.Warn("cannot transfer bounded counter quota; this node's share of the counter is unusable until the node inherits it under its next writer ID", "keyspace", k.name, "rights", n, "err", err)
 			continue
 		}
 		counters++
@@ -48,13 +48,16 @@ func (k *Keyspace) trackBounded(added, removed []*crdt.Cell) {
 			continue
 		}
 		k.bounded.Set(c.Key, struct{}{})
-		if k.inheritable != nil && c.Dot.Inc != k.rep.Replica().Inc() {
-			k.inheritable.Set(c.Key, struct{}{})
-		}
+		k.succession.note(c.Key)
 	}
 	for _, c := range removed {
-		if c.Kind == crdt.KindBounded && k.index.Top(c.Key) == nil {
+		switch {
+		case c.Kind != crdt.KindBounded:
+		case k.index.Top(c.Key) == nil:
 			k.bounded.Delete(c.Key)
+			k.succession.due.Delete(c.Key)
+		default: // the removal may have uncovered a counter that was created concurrently
+			k.succession.note(c.Key)
 		}
 	}
 }

@@ -13,9 +13,9 @@ import (
 // replica's data. Each member replies with a handoff acknowledgement, which describes
 // that member's own replica:
 //
-//	[clock] [hash and count of the live cells] [whether all of it is on disk]
+//	[clock] [hash and count of the live cells] [whether all of it is on disk] [dots outside the clock]
 //
-// Readers ignore anything that follows these fields.
+// Version 0.5 and earlier do not send the last field; see [QuotaSuccessor.Confirms]. Readers ignore anything that follows these fields.
 
 // maxIncs limits the number of clock entries in a handoff acknowledgement.
 const maxIncs = 1 << 20
@@ -57,7 +57,7 @@ func (k *Keyspace) HandoffAck(ctx context.Context) ([]byte, error) {
 		k.mu.Unlock()
 		return nil, fmt.Errorf("%w: this node no longer has keyspace %s", client.ErrNotFound, k.name)
 	}
-	have, ticket := k.inventory(), k.ticket
+	have, outside, ticket := k.inventory(), QuotaSuccessor{k}.outsideClock(), k.ticket
 	failed := k.diskFailed || k.rep.Damaged()
 	k.mu.Unlock()
 	if failed {
@@ -73,6 +73,7 @@ func (k *Keyspace) HandoffAck(ctx context.Context) ([]byte, error) {
 	e.Uint(have.cells.Hash)
 	e.Uint(have.cells.Count)
 	e.Bool(k.env.Writer != nil)
+	e.Dots(outside)
 	return e.Bytes(), nil
 }
 
@@ -90,7 +91,9 @@ func knownDots(clock *crdt.Clock) (dots crdt.Dots) {
 // "" if the peer has everything. The argument own is this replica's inventory, and ack
 // is the result of the peer's HandoffAck.
 func (k *Keyspace) Unreplicated(own Inventory, ack []byte) (what string, err error) {
-	theirs, durable, err := parseHandoffAck(ack)
+	d := crdt.NewDecoder()
+	d.Reset(ack)
+	theirs, durable, err := parseHandoffAck(d)
 	if err != nil {
 		return "", fmt.Errorf("parse a peer's confirmation that it has the data of keyspace %s: %w", k.name, err)
 	}
@@ -117,9 +120,8 @@ func (k *Keyspace) Unreplicated(own Inventory, ack []byte) (what string, err err
 	return "", nil
 }
 
-func parseHandoffAck(b []byte) (i Inventory, durable bool, err error) {
-	d := crdt.NewDecoder()
-	d.Reset(b)
+// parseHandoffAck reads the fields that all versions send.
+func parseHandoffAck(d *crdt.Decoder) (i Inventory, durable bool, err error) {
 	if i.clock, err = d.Clock(maxIncs); err != nil {
 		return i, false, err
 	}

@@ -149,9 +149,9 @@ type Keyspace struct {
 	mu           sync.Mutex // protects the fields below
 	rep          *gossip.Replicator
 	lifetimes    *lifetimes
-	ephemerals   ownEphemerals                 // ephemeral cells that this process wrote
-	bounded      shrink.Map[string, struct{}]  // keys of bounded counters
-	inheritable  *shrink.Map[string, struct{}] // keys of the bounded counters that QuotaSuccessor.Inherit has yet to check; nil before its first call
+	ephemerals   ownEphemerals                // ephemeral cells that this process wrote
+	bounded      shrink.Map[string, struct{}] // keys of bounded counters
+	succession   succession
 	losers       loserTimes
 	local        bool                         // the change in progress comes from a local call, not from a peer
 	lost         bool                         // Env.Lost has been told that a new writer ID is needed, and Renew has not been called yet

@@ -1,6 +1,9 @@
 package node_test
 
 import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
 	"sync"
 	"testing"
 	"time"
@@ -60,7 +63,7 @@ func TestQuotaSurvivesRestartOfAllNodes(t *testing.T) {
 					}
 					nodetest.AwaitReady(t, nodes...)
 					if size > 1 {
-						nodetest.Settle(15 * time.Second)
+						nodetest.Settle(20 * time.Second)
 					}
 					if got := totalQuota(t, nodes...); got != int64(10*size) {
 						t.Fatalf("after restart %d: got a quota of %d, want %d", round+1, got, 10*size)
@@ -147,4 +150,190 @@ func TestQuotaWaitsForAllReplicas(t *testing.T) {
 		witness.Start()
 		nodetest.Await(t, "the quota is back", func() bool { return totalQuota(t, m) == 30 })
 	})
+}
+
+// subtract subtracts n from the counter of createBounded.
+func subtract(t *testing.T, m *nodetest.Machine, n int64) {
+	t.Helper()
+	if _, err := client.BoundedOf(open(t, m, "k"), "b").Add(t.Context(), -n); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantQuota checks the quota of m after ample time to inherit.
+func wantQuota(t *testing.T, when string, m *nodetest.Machine, want int64) {
+	t.Helper()
+	nodetest.Settle(time.Minute)
+	if got := totalQuota(t, m); got != want {
+		t.Errorf("%s: got a quota of %d, want %d", when, got, want)
+	}
+}
+
+func forceLeave(t *testing.T, at *nodetest.Machine, name string) {
+	t.Helper()
+	nodetest.AwaitNil(t, func() error { return at.Node.ForceLeave(t.Context(), name) })
+}
+
+func TestQuotaSurvivesCrash(t *testing.T) {
+	t.Parallel()
+	for name, size := range map[string]int{"one node": 1, "three nodes": 3} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				nodes := c.Form(nodetest.Shape{Agents: size})
+				m := nodes[0]
+				createBounded(t, nodes)
+				subtract(t, m, 3)
+				nodetest.Settle(time.Second)
+				c.Net.Isolate(m.Name())
+				for range 20 { // more than the node remembers of runs without quota
+					m.Crash()
+					m.Start()
+				}
+				c.Net.Heal()
+				wantQuota(t, "after the restarts", m, 7)
+			})
+		})
+	}
+}
+
+// A crash loses a subtraction, and the only replica that knows it is cut off.
+func TestQuotaWaitsForWitnessOfCrash(t *testing.T) {
+	t.Parallel()
+	for name, removed := range map[string]bool{"failed": false, "removed": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				nodes := c.Form(nodetest.Shape{Agents: 3})
+				m, witness, other := nodes[0], nodes[1], nodes[2]
+				createBounded(t, nodes)
+				c.Net.Isolate(other.Name())
+				nodetest.Settle(time.Minute) // until its links are closed, which would deliver the subtraction later
+				before := m.Disk.Snapshot()
+				subtract(t, m, 4)
+				nodetest.AwaitConverged(t, "k", m, witness)
+				nodetest.Settle(time.Second) // until the witness has it on disk
+				m.Crash()
+				m.Disk.RollBack(before)
+				witness.Crash()
+				c.Net.Heal()
+				c.Net.Isolate(witness.Name())
+				witness.Start()
+				m.Start()
+				if removed {
+					nodetest.Settle(30 * time.Second)
+					forceLeave(t, other, witness.Name())
+				}
+				wantQuota(t, "without the witness", m, 0)
+				c.Net.Heal()
+				nodetest.AwaitReady(t, nodes...)
+				wantQuota(t, "with the witness", m, 6)
+			})
+		})
+	}
+}
+
+// A removed node that is only cut off keeps subtracting. It gets the rest of its quota when it returns.
+func TestQuotaStaysWithRemovedNode(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 3})
+		m := nodes[2]
+		createBounded(t, nodes)
+		c.Net.Isolate(m.Name())
+		nodetest.Settle(30 * time.Second)
+		forceLeave(t, nodes[0], m.Name())
+		nodetest.Settle(5 * time.Minute)
+		subtract(t, m, 4)
+		c.Net.Heal()
+		nodetest.AwaitReady(t, nodes...)
+		wantQuota(t, "after its return", m, 6)
+		if got := totalQuota(t, nodes...); got != 26 {
+			t.Errorf("got a total quota of %d, want 26", got)
+		}
+	})
+}
+
+// A snapshot of a running node replaces that node, which is only cut off.
+func TestCopyOfRunningNodeInheritsNoQuota(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 3})
+		m := nodes[2]
+		createBounded(t, nodes)
+		c.Net.Isolate(m.Name())
+		nodetest.Settle(30 * time.Second)
+		clone := c.NewMachineOn(c.Net.Host("spare"), node.Config{Name: m.Name(), Join: []string{"a1:7950"}})
+		clone.Disk.RollBack(m.Disk.Snapshot())
+		clone.Start()
+		wantQuota(t, "at the copy", clone, 0)
+		subtract(t, m, 10)
+	})
+}
+
+func TestQuotaTransferredToCrashedNode(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 2})
+		m, peer := nodes[0], nodes[1]
+		createBounded(t, nodes)
+		nodetest.Settle(time.Second)
+		c.Net.Isolate(m.Name())
+		if _, err := client.BoundedOf(open(t, peer, "k"), "b").Transfer(t.Context(), m.Name(), 5); err != nil {
+			t.Fatal(err)
+		}
+		m.Crash()
+		m.Start()
+		c.Net.Heal()
+		wantQuota(t, "after the restart", m, 15)
+	})
+}
+
+// Whatever fails in whichever order, the quota that the nodes have in the end is what the clients have not subtracted.
+func TestQuotaIsConserved(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(4) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			t.Parallel()
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				rng := rand.New(rand.NewPCG(seed, 0))
+				nodes := c.Form(nodetest.Shape{Agents: 3})
+				createBounded(t, nodes)
+				left := int64(30)
+				for range 30 {
+					nodetest.Settle(time.Second + time.Duration(rng.IntN(8000))*time.Millisecond)
+					m := nodes[rng.IntN(len(nodes))]
+					counter := client.BoundedOf(open(t, m, "k"), "b")
+					var err error
+					switch rng.IntN(8) {
+					case 0, 1:
+						m.Crash()
+						m.Start()
+					case 2:
+						m.Restart()
+					case 3:
+						c.Net.Isolate(m.Name())
+					case 4:
+						c.Net.Heal()
+					case 5:
+						if to := nodes[rng.IntN(len(nodes))]; to != m {
+							_, err = counter.Transfer(t.Context(), to.Name(), 2)
+						}
+					default:
+						if _, err = counter.Add(t.Context(), -2); err == nil {
+							left -= 2
+						}
+					}
+					if err != nil && !errors.Is(err, client.ErrRights) && !errors.Is(err, client.ErrNotFound) {
+						t.Fatal(err)
+					}
+					if got := totalQuota(t, nodes...); got > left {
+						t.Fatalf("got a quota of %d, but only %d is left", got, left)
+					}
+				}
+				c.Net.Heal()
+				nodetest.Await(t, "all quota is back", func() bool { return totalQuota(t, nodes...) == left })
+			})
+		})
+	}
 }

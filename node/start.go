@@ -349,7 +349,11 @@ func (n *Node) register(ctx context.Context) error {
 	if n.writer == nil {
 		return nil
 	}
-	return n.incarnations.SupersedePrevious()
+	if err := n.incarnations.SupersedePrevious(); err != nil {
+		return err
+	}
+	n.handoff.InheritUnreplicated()
+	return nil
 }
 
 // bindError explains why the node cannot listen on addr. what names the listener, such

@@ -61,7 +61,6 @@ func (n *Node) tick(ctx context.Context, extend chan<- struct{}) {
 			}
 		}
 		n.replicas.Tick(ctx)
-		n.incarnations.InheritQuota()
 		if n.writer != nil && n.clock.ExtendDue(wall) {
 			wait.Notify(extend)
 		}

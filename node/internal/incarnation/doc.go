@@ -36,6 +36,11 @@
 // These keys change only after an incarnation has ended, so a stable cluster has no
 // sealing traffic.
 //
+// # Quota
+//
+// The quota of a bounded counter belongs to an incarnation. A node inherits the quota of its own
+// earlier incarnations; see [Handoff.RunInheritance] and docs/design/replicas.md.
+//
 // # Handoff
 //
 // A [Handoff] makes sure that a node's eventual writes survive when the node leaves a

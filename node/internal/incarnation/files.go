@@ -24,7 +24,7 @@ import (
 // The files that a Manager keeps in the data directory.
 const (
 	incarnationFile = "incarnation" // "NAME INC": the node name and incarnation of the last run
-	stoppedFile     = "stopped"     // one line "INC" for each of the latest runs that stopped cleanly with bounded counters
+	runsFile        = "runs"        // a runsRecord
 	originsFile     = "origins"     // one line "INC NAME" for each known incarnation of any node
 )
 
@@ -59,7 +59,10 @@ func Last(dir string) (name string, inc crdt.Inc, err error) {
 // restarts before a retry succeeds, those ephemeral keys stay hidden, but are deleted
 // only when the cluster reaps inc as a failed member.
 func (m *Manager) persist(inc crdt.Inc) error {
-	err := durable.ReplaceFile(filepath.Join(m.cfg.DataDir, incarnationFile), fmt.Appendf(nil, "%s %s\n", m.cfg.DataDirName, inc))
+	err := m.saveRuns()
+	if err == nil {
+		err = durable.ReplaceFile(filepath.Join(m.cfg.DataDir, incarnationFile), fmt.Appendf(nil, "%s %s\n", m.cfg.DataDirName, inc))
+	}
 	if oserr.DiskFull(err) {
 		m.log.Debug("cannot write the incarnation file because the disk is full; will retry", "err", err)
 		wait.Notify(m.diskFull)
@@ -97,10 +100,6 @@ func (m *Manager) SupersedePrevious() error {
 	err := m.persist(m.cfg.Env.Inc)
 	failpoint.Hit("node.incarnation.after-write")
 	m.SaveOrigins()
-	if stopped := m.takeStopped(); len(stopped) > 0 {
-		m.stopped.Store(&stopped)
-		m.InheritQuota() // at a node without peers, the first client already has the quota
-	}
 	return err
 }
 

@@ -1,114 +1,168 @@
 package incarnation
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/base/durable"
+	"github.com/meshkv/meshkv/internal/base/fanout"
+	"github.com/meshkv/meshkv/internal/base/pulse"
+	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/peers"
+	"github.com/meshkv/meshkv/node/internal/replicas"
 )
 
-// The quota of a bounded counter belongs to an incarnation. A node that stops transfers its quota to
-// a peer, but there may be none, or the peer may be stopping too. The node's next run therefore
-// inherits whatever quota is left. That is safe only after a clean stop, when the disk has every
-// write of the earlier run.
+const (
+	// inheritInterval is how often a node checks for quota to inherit.
+	inheritInterval = 8 * pulse.Beat
+	// drainTime is ample for a running replica to process the frames that were already on their way to it.
+	drainTime = 5 * time.Second
+	// catchUpTime is how long the writes that the replicas have reported may take to reach this node.
+	catchUpTime = time.Second
+)
 
-// maxStopped bounds the number of lines in stoppedFile. The file has more than one because a run
-// may stop before it has caught up with the cluster, or before a peer's transfer has arrived.
-const maxStopped = 16
-
-// catchUpTime is ample for the anti-entropy round that follows a replica's return.
-const catchUpTime = 5 * time.Second
-
-// RecordCleanStop lets the node's next run inherit the quota of this one. The caller must have
-// closed the store.
-func (m *Manager) RecordCleanStop() {
-	hasCounters := func(ks *keyspace.Keyspace) bool { return keyspace.QuotaSuccessor{Keyspace: ks}.HasCounters() }
-	if !m.ownsDataDir() || !slices.ContainsFunc(m.cfg.Replicas.Keyspaces(), hasCounters) {
-		return
-	}
-	var stopped []crdt.Inc
-	if earlier := m.stopped.Load(); earlier != nil {
-		stopped = slices.Clone(*earlier)
-	}
-	if m.Cause() == keyspace.CauseAge { // with any other cause, another process might count the same quota
-		stopped = append(stopped, m.cfg.Env.Writing())
-	}
-	var b []byte
-	for _, inc := range stopped[max(0, len(stopped)-maxStopped):] {
-		b = fmt.Appendf(b, "%s\n", inc)
-	}
-	if err := durable.ReplaceFile(filepath.Join(m.cfg.DataDir, stoppedFile), b); err != nil {
-		m.log.Warn("failed to record the clean stop; any bounded counter quota that this node still has is lost", "err", err)
+// RunInheritance takes over the bounded counter quota of this node's earlier incarnations, until ctx
+// is done. docs/design/replicas.md explains why no counter can fall below its bound.
+func (h *Handoff) RunInheritance(ctx context.Context) {
+	var waiting []*replicas.Replica // whose delay has been logged
+	for wait.Sleep(ctx, pulse.Until(time.Now(), inheritInterval)) == nil {
+		due := h.dueReplicas()
+		errs := make([]error, len(due))
+		wg := fanout.New(maxConcurrentHandoffs)
+		for i, r := range due {
+			wg.Go(func() { errs[i] = h.inherit(ctx, r) })
+		}
+		wg.Wait()
+		for i, r := range due {
+			if errs[i] != nil && ctx.Err() == nil && !slices.Contains(waiting, r) {
+				h.cfg.Logger.Info("the bounded counter quota that this node had before its restart is unusable until all replicas have answered; will retry",
+					"keyspace", r.ID.Name, "err", errs[i])
+			}
+		}
+		waiting = due
 	}
 }
 
-// ownsDataDir reports whether the node has a data directory, and has not just borrowed it.
-func (m *Manager) ownsDataDir() bool { return m.cfg.DataDir != "" && m.cfg.DataDirName == m.cfg.Name }
-
-// takeStopped returns the incarnations in stoppedFile, and deletes the file. Otherwise, if a crash
-// lost this run's writes, the next run would inherit the same quota again.
-func (m *Manager) takeStopped() (stopped []crdt.Inc) {
-	if !m.ownsDataDir() {
-		return nil
-	}
-	path := filepath.Join(m.cfg.DataDir, stoppedFile)
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil {
-		err = errors.Join(os.Remove(path), durable.SyncDir(m.cfg.DataDir))
-	}
-	if err != nil {
-		m.log.Warn("cannot take over the bounded counter quota that this node had before its restart", "err", err)
-		return nil
-	}
-	if m.previous == 0 { // the directory is a copy of another node's, which inherits the quota itself
-		return nil
-	}
-	for hex := range strings.FieldsSeq(string(b)) {
-		if inc, err := strconv.ParseUint(hex, 16, 64); err == nil {
-			stopped = append(stopped, crdt.Inc(inc))
+// InheritUnreplicated takes over the quota in the keyspaces that have no other replica. It does not
+// block, so a node without peers has its quota before the first client asks.
+func (h *Handoff) InheritUnreplicated() {
+	for _, r := range h.dueReplicas() {
+		if len(h.cfg.Directory.View().PossibleHolders(r.ID.Name)) == 0 {
+			successor := keyspace.QuotaSuccessor{Keyspace: r.Keyspace}
+			successor.Claim(h.cfg.Now())
+			successor.Inherit(h.cfg.Now())
 		}
 	}
-	return stopped
 }
 
-// InheritQuota takes over the quota of the node's earlier runs. It must be called periodically.
-//
-// It waits for all replicas of a keyspace, because the data directory may be an old copy, and any of
-// them may be the only one that knows that a later run has already inherited the quota.
-func (m *Manager) InheritQuota() {
-	stopped := m.stopped.Load()
-	if stopped == nil || m.cfg.Draining() || !m.cfg.Replicas.Status(holdings.Members).Verified {
-		return
+// dueReplicas returns the synced replicas in which there is quota to inherit.
+func (h *Handoff) dueReplicas() (due []*replicas.Replica) {
+	if h.cfg.Incarnations.cfg.Draining() || !h.cfg.Replicas.Status(holdings.Members).Verified {
+		return nil
 	}
-	for _, r := range m.cfg.Replicas.All() {
-		successor := keyspace.QuotaSuccessor{Keyspace: r.Keyspace}
+	ended := h.predecessors(h.cfg.Directory.View())
+	for _, r := range h.cfg.Replicas.All() {
 		synced := r.State() == knowledge.Synced && r.Complete() && !r.Leaving()
-		if synced && successor.Due() && m.allReplicasRun(r.ID.Name) {
-			successor.Inherit(m.cfg.Now(), *stopped)
+		if synced && (keyspace.QuotaSuccessor{Keyspace: r.Keyspace}).Due(ended) {
+			due = append(due, r)
 		}
 	}
+	return due
 }
 
-// allReplicasRun reports whether all other replicas of a keyspace have been alive for catchUpTime.
-func (m *Manager) allReplicasRun(name string) bool {
-	names, complete := m.cfg.Directory.Registered(name)
-	view := m.cfg.Directory.View()
-	return complete && !slices.ContainsFunc(names, func(name string) bool {
-		member := view.Member(name)
-		return name != m.cfg.Name && !member.Left() && (!member.Healthy() || time.Since(member.Since) < catchUpTime)
+// predecessors returns the incarnations from which this node may inherit, given the members in view.
+func (h *Handoff) predecessors(view *peers.View) []crdt.Inc {
+	m := h.cfg.Incarnations
+	var members []string // sorted; computed only if a run has crashed
+	return m.runs.predecessors(m.cfg.Env.Writing(), func(name string) bool {
+		if members == nil {
+			members = namesOf(view.PossibleHolders(holdings.Members))
+		}
+		_, found := slices.BinarySearch(members, name)
+		return found
 	})
+}
+
+// inherit makes one attempt to take over the quota that is due in r.
+func (h *Handoff) inherit(ctx context.Context, r *replicas.Replica) error {
+	view := h.cfg.Directory.View()
+	holders := view.PossibleHolders(r.ID.Name)
+	if i := slices.IndexFunc(holders, func(m *peers.Member) bool { return !m.Healthy() }); i >= 0 {
+		return fmt.Errorf("replica %s is down", holders[i].Name)
+	}
+	successor := keyspace.QuotaSuccessor{Keyspace: r.Keyspace}
+	if !successor.Due(h.predecessors(view)) { // the witnesses must be members in the same view
+		return nil
+	}
+	claims := successor.Claim(h.cfg.Now())
+	if len(holders) > 0 {
+		if err := h.confirmClaims(ctx, r, holders, claims); err != nil {
+			return err
+		}
+	}
+	// A replica that has restarted or left may have passed a write to another one after that had answered.
+	sameRun := func(a, b *peers.Member) bool { return a.Name == b.Name && a.Inc == b.Inc }
+	if !slices.EqualFunc(holders, h.cfg.Directory.View().PossibleHolders(r.ID.Name), sameRun) {
+		return errors.New("a replica has restarted, joined or left")
+	}
+	successor.Inherit(h.cfg.Now())
+	return nil
+}
+
+// confirmClaims returns nil if all replicas have stored the claims, and r has all their writes.
+func (h *Handoff) confirmClaims(ctx context.Context, r *replicas.Replica, holders []*peers.Member, claims crdt.Dots) error {
+	// The first answers only show that the replicas are running, and so will have drained their links.
+	if _, err := h.collectAcks(ctx, r, holders); err != nil {
+		return err
+	}
+	if err := wait.Sleep(ctx, drainTime); err != nil {
+		return err
+	}
+	if _, err := r.Keyspace.HandoffAck(ctx); err != nil { // waits until the claims are on this node's disk too
+		return err
+	}
+	acks, err := h.collectAcks(ctx, r, holders)
+	if err != nil {
+		return err
+	}
+	if err := wait.Sleep(ctx, catchUpTime); err != nil {
+		return err
+	}
+	for i, ack := range acks {
+		if err := (keyspace.QuotaSuccessor{Keyspace: r.Keyspace}).Confirms(ack, claims); err != nil {
+			return fmt.Errorf("replica %s: %w", holders[i].Name, err)
+		}
+	}
+	return nil
+}
+
+// collectAcks returns the handoff acknowledgement of each holder, or the error of one that gave none.
+func (h *Handoff) collectAcks(ctx context.Context, r *replicas.Replica, holders []*peers.Member) ([][]byte, error) {
+	acks, errs := make([][]byte, len(holders)), make([]error, len(holders))
+	wg := fanout.New(pollWorkers)
+	for i, member := range holders {
+		wg.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, ackTimeout)
+			defer cancel()
+			err := h.cfg.Forwarder.Client(ctx, member.Name, func(ctx context.Context, c *client.Client) (err error) {
+				acks[i], err = c.Known(ctx, r.ID.String(), AckRequest)
+				return err
+			})
+			if err != nil {
+				errs[i] = fmt.Errorf("replica %s: %w", member.Name, err)
+			} else if len(acks[i]) == 0 {
+				errs[i] = fmt.Errorf("replica %s is leaving", member.Name)
+			}
+		})
+	}
+	wg.Wait()
+	return acks, cmp.Or(errs...)
 }

@@ -149,6 +149,7 @@ func (m *Manager) renew(ctx context.Context, reason string, routine bool) error 
 		}
 		now = m.cfg.Now()
 	}
+	m.runs.add(next)
 	if m.cfg.DataDir != "" { // record next on disk before using it, so that the node can close it after a crash
 		if err := m.persist(next); err != nil {
 			return err
@@ -161,6 +162,9 @@ func (m *Manager) renew(ctx context.Context, reason string, routine bool) error 
 	// opened with the old incarnation and be missed by this loop.
 	d.Replicas.Exclusive(func() {
 		cause := m.Cause()
+		if cause == keyspace.CauseDoubted {
+			m.runs.disown(old)
+		}
 		d.Env.SetInc(next)
 		for _, ks := range d.Replicas.Keyspaces() {
 			r := ks.Renew(now, next, cause)
@@ -177,8 +181,16 @@ func (m *Manager) renew(ctx context.Context, reason string, routine bool) error 
 
 	d.Replicas.Flush(ctx, renewFlushTimeout)
 	addr := d.Mesh.Addr()
-	if err := d.Mesh.SetInc(uint64(next)); err != nil || d.Mesh.Addr() == addr {
+	if err := d.Mesh.SetInc(uint64(next)); err != nil {
 		return err
+	}
+	if d.DataDir != "" { // the address may have changed, or old may have been disowned
+		if err := m.persist(next); err != nil {
+			return err
+		}
+	}
+	if d.Mesh.Addr() == addr {
+		return nil
 	}
 	if err := d.Directory.Register(ctx); err != nil {
 		m.log.Warn("failed to update the member directory, which still has the old address of this node", "err", err)
