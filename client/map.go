@@ -168,6 +168,9 @@ func (m *Map) Changed() <-chan struct{} { return m.changed }
 //     that those keys can return.
 //   - The replica of a strong keyspace has had no leader for three seconds.
 //
+// A node that restarts with neither a data directory nor seeds is a new cluster of one. Its maps are
+// not stale, although they are empty until its former peers have dialed it and sent their data.
+//
 // Before you act on the absence of a key, read the map first and call Stale afterwards. In the
 // other order, the key could vanish between the two calls.
 //

@@ -6,6 +6,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -78,5 +79,56 @@ func TestDialedMapIsStaleInSecuredCluster(t *testing.T) {
 		}
 		c.Net.Heal()
 		nodetest.Await(t, "the map is current again", isCurrent)
+	})
+}
+
+// The other side of a partition may create the keyspace.
+func TestMapOfMissingKeyspaceIsStaleWhileCutOff(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		machines := c.Form(nodetest.Shape{Agents: 3})
+		nodetest.Settle(20 * time.Second)
+		routes := client.NewMap(valueOf(open(machines[1]).Keyspace(t.Context(), "routes")), "", nil)
+		defer routes.Close()
+		isStale := func() bool { _, stale := routes.Stale(); return stale }
+		nodetest.Await(t, "the map is current", func() bool { return !isStale() })
+
+		c.Net.Isolate(machines[1].Name())
+		valueOf(valueOf(machines[0].Node.Keyspace(t.Context(), "routes")).Put(t.Context(), "peer", nil, nil))
+		if took := nodetest.Await(t, "the map is stale", isStale); took > 6*time.Second {
+			t.Errorf("the map became stale after %v", took)
+		}
+		time.AfterFunc(time.Minute, c.Net.Heal)
+		nodetest.Await(t, "the map is current again", func() bool { return !isStale() })
+		if routes.Len() != 1 {
+			t.Error("the map is not stale, but lacks the key")
+		}
+	})
+}
+
+// Without a disk and seeds, a restarted node is a new cluster until one of its former peers dials it.
+func TestMapOfForgetfulFirstNode(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		first := c.Start(node.Config{Name: "first", Durability: node.DurabilityMemory})
+		for _, name := range []string{"b", "c"} {
+			c.Start(node.Config{Name: name, Join: []string{first.JoinAddr(false)}})
+		}
+		nodetest.AwaitReady(t, c.Machines()...)
+		valueOf(valueOf(first.Node.Keyspace(t.Context(), "routes")).Put(t.Context(), "key", nil, nil))
+		nodetest.AwaitConverged(t, "routes", c.Machines()...)
+		first.Crash()
+		c.Net.Isolate("first")
+		first.Start()
+		routes := client.NewMap(valueOf(open(first).Keyspace(t.Context(), "routes")), "", nil)
+		defer routes.Close()
+		nodetest.Settle(time.Second)
+		if _, stale := routes.Stale(); stale || routes.Len() != 0 {
+			t.Errorf("as a cluster of one: got stale = %v and %d keys, want a current, empty map", stale, routes.Len())
+		}
+		c.Net.Heal()
+		c.Net.SetDelay(testnet.Route{}, 50*time.Millisecond)
+		nodetest.Await(t, "the peers have dialed the node", func() bool { return len(valueOf(first.Node.Members(t.Context()))) > 1 })
+		if took := nodetest.Await(t, "the map has the cluster's key", func() bool { return routes.Len() == 1 }); took > 2*time.Second {
+			t.Errorf("the key arrived %v after the peers", took)
+		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/knowledge"
 	"github.com/meshkv/meshkv/keyspace/feed"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -135,10 +136,14 @@ func (w *pendingWatch) StaleSince() time.Time {
 		return client.WatchStaleSince(inner)
 	}
 	set := w.target.router.cfg.Replicas
+	node := set.Participant.Step()
+	if node.Members != knowledge.Synced && !node.StaleSince.IsZero() { // the other side of a partition may have created the keyspace
+		return node.StaleSince
+	}
 	if !set.MayLackKeyspaces() && (w.unsureSince.IsZero() || !set.Discover(w.target.name)) {
 		return time.Time{}
 	}
-	return cmp.Or(set.Participant.Step().StaleSince, w.unsureSince)
+	return cmp.Or(node.StaleSince, w.unsureSince)
 }
 
 // Close implements client.Watch.
