@@ -416,6 +416,8 @@ func (c *coder) adminOptions(v *Call) any {
 		return orNew(c, &v.Epoch)
 	case OpRestoreSecurity:
 		return orNew(c, &v.Security)
+	case OpSupersede:
+		return &v.Value
 	case OpRevokeNode: // unlike the calls above, this one may be sent without an options field
 		if v.Revoke != nil || c.decode && c.left > 0 {
 			return orNew(c, &v.Revoke)

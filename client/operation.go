@@ -97,6 +97,8 @@ const (
 
 	OpEraseRemoved Operation = 170 // executes Client.EraseRemoved for Call.Keyspace; returns an Erasure
 	OpRecordCopy   Operation = 171 // records that Call.Keyspace is restored from the keyspace Call.Key; see Erasure.Copies. A Call.Key of the form MODE/GENERATION is its own removed predecessor
+
+	OpSupersede Operation = 172 // makes the restored keys of Call.Keyspace replace the writes that the backup had seen; Call.Key and Call.Value are internal; returns a bool
 )
 
 // operations describes every operation; package op explains the columns. A new operation
@@ -161,6 +163,7 @@ var operations = [256]row{
 	OpCompareReplicas: {"compare replicas", op.Read, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[ReplicaComparison](), "admin", 0},
 	OpRecoverKeyspace: {"recover keyspace", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[RecoveryReport](), "admin", 0},
 	OpStartEpoch:      {"start epoch", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[uint64](), "admin", 0},
+	OpSupersede:       {"supersede", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[bool](), "admin", 0},
 
 	// Erasing, and removed keyspaces.
 	OpErase:            {"erase", op.Write, op.ScopeKeyspace, op.AtNode, op.Long, op.ReqAdmin, document[Erasure](), "admin", 0},

@@ -98,7 +98,7 @@ func plainMember(nc net.Conn) string {
 // clients. Any other node rejects such a call, so a successful reply from a non-server
 // must be forged.
 func (c *Call) serverOnly() bool {
-	if c.Op == OpCreateKeyspace || c.Op == OpStartEpoch || c.Op < adminOperations && c.Op != OpLeave && c.Op != OpForceLeave && c.Op != OpSettings {
+	if c.Op == OpCreateKeyspace || c.Op == OpStartEpoch || c.Op == OpSupersede || c.Op < adminOperations && c.Op != OpLeave && c.Op != OpForceLeave && c.Op != OpSettings {
 		return false
 	}
 	return slices.ContainsFunc(c.Scopes(), func(s Scope) bool { return s.Right == RightAdmin })

@@ -18,6 +18,10 @@ const (
 // isZeroBase reports whether c is the base that Increment creates for a key without one.
 func isZeroBase(c *Cell) bool { return c.Kind == KindCounter && c.Path == zeroPath }
 
+// ZeroBase reports whether c is the empty cell that [Draft.Increment] creates as the base for a key without
+// one. Like [Draft.Rewrite], it is not covered by the compatibility promise.
+func (c *Cell) ZeroBase() bool { return isZeroBase(c) }
+
 func incrementPath(base Dot, c chain) string {
 	b := []byte(incrementPrefix)
 	for _, n := range [...]uint64{uint64(base.Inc), base.Seq, uint64(c.Inc), c.Seq} {

@@ -4,16 +4,20 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/reconcile"
+	"github.com/meshkv/meshkv/internal/model/provenance"
 )
 
 // A contentsWatch implements the watch option Contents. It streams a point-in-time
-// snapshot of all keys, as batches of changes that would recreate the keys.
+// snapshot of all keys, as batches of changes that would recreate the keys. The cursors of its events
+// carry the keys' provenance, which only a backup reads.
 //
 // Writes continue while it runs. A cell that they overwrite stays in memory until the watch
 // has ended. The watch uses one goroutine, and so leaves the other cores to the writers.
@@ -22,17 +26,23 @@ type contentsWatch struct {
 
 	// Owned by the goroutine that calls Next.
 	scan       *reconcile.KeyScan // nil after the last key
-	keyEncoder                    // has the changes of the current key
-	batched    int                // how many of those changes have been added to batch
-	batch      client.Portion     // the batch of changes for the next event
-	value      []byte             // reusable buffer for the event's value
-	ended      bool               // the final synced event has been sent
+	recorder   *provenance.Recorder
+	keyEncoder                // has the changes of the current key
+	batched    int            // how many of those changes have been added to batch
+	batch      client.Portion // the batch of changes for the next event
+	value      []byte         // reusable buffer for the event's value
+	ended      bool           // the final synced event has been sent
 }
 
+// newContentsWatch takes the snapshot. The caller must hold k.mu.
 func (k *Keyspace) newContentsWatch(now time.Time) client.Watch {
 	nowMs := now.UnixMilli()
 	visible := func(res *crdt.Resolution, c *crdt.Cell) bool { return k.visibleIn(res, c, nowMs) }
-	return &contentsWatch{keyEncoder: keyEncoder{visible: visible}, scan: k.rep.ScanKeys()}
+	_, suffix, _ := strings.Cut(k.id, "#")
+	generation, _ := strconv.ParseUint(suffix, 10, 64) // generation 0 has no suffix
+	r := k.rep.Replica()
+	recorder := provenance.NewRecorder(generation, r.Clock().Clone(), r.Pending(), visible)
+	return &contentsWatch{keyEncoder: keyEncoder{visible: visible}, scan: k.rep.ScanKeys(), recorder: recorder}
 }
 
 // Next implements client.Watch.
@@ -59,7 +69,7 @@ func (w *contentsWatch) Next(ctx context.Context) (client.Event, error) {
 			return w.event(), nil
 		case !w.ended:
 			w.ended = true
-			return client.Event{Type: client.EventSynced}, nil
+			return client.Event{Type: client.EventSynced, Cursor: client.Cursor(w.recorder.Finish())}, nil
 		default:
 			<-ctx.Done() // no events follow the synced event
 		}
@@ -74,6 +84,7 @@ func (w *contentsWatch) nextKey() error {
 		w.scan = nil
 		return nil
 	}
+	w.recorder.AddKey(cells)
 	key := cells[0].Key // appendChanges overwrites cells
 	if _, _, err := w.appendChanges(cells); err != nil {
 		return editError(fmt.Errorf("read key %q for a snapshot: %w", key, err))
@@ -86,7 +97,7 @@ func (w *contentsWatch) nextKey() error {
 // down writers.
 func (w *contentsWatch) event() client.Event {
 	w.value = w.batch.AppendTo(w.value[:0])
-	return client.Event{Type: client.EventPut, Entry: client.Entry{Value: w.value}}
+	return client.Event{Type: client.EventPut, Entry: client.Entry{Value: w.value}, Cursor: client.Cursor(w.recorder.Take())}
 }
 
 // Close implements client.Watch.

@@ -65,21 +65,44 @@ func (k *Keyspace) Advance(now time.Time, id string, empty bool) (next *Keyspace
 // writes if writers is nil. Peers may have those writes too, provided that they move them to the
 // same ID.
 func (k *Keyspace) AdvanceWriters(now time.Time, id string, empty bool, writers []crdt.Inc) (next *Keyspace, err error) {
-	return k.Undo().advance(now, id, empty, writers, false)
+	return k.Undo().advance(now, id, empty, func() []crdt.Inc { return writers }, false)
 }
 
 // AdvanceLater is like [Keyspace.AdvanceWriters], but leaves the old replica in the store until the
 // caller calls drop, so that what has not moved can be saved first.
 func (u Undo) AdvanceLater(now time.Time, id string, empty bool, writers []crdt.Inc) (next *Keyspace, drop func(context.Context) error, err error) {
-	next, err = u.advance(now, id, empty, writers, true)
+	next, err = u.advance(now, id, empty, func() []crdt.Inc { return writers }, true)
 	return next, u.dropClosed, err
 }
 
-func (u Undo) advance(now time.Time, id string, empty bool, writers []crdt.Inc, keepStored bool) (next *Keyspace, err error) {
+// UnsharedWriters returns the writers that must move if a replica that no peer has seen changes its
+// generation. It omits past incarnations without cells. A restore may have added those to the
+// clock, and in another generation their dots name other writes.
+func (u Undo) UnsharedWriters() []crdt.Inc {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	return u.unsharedWriters()
+}
+
+// AdvanceUnshared is like [Keyspace.AdvanceWriters] with the result of [Undo.UnsharedWriters].
+func (u Undo) AdvanceUnshared(now time.Time, id string, empty bool) (next *Keyspace, err error) {
+	return u.advance(now, id, empty, u.unsharedWriters, false)
+}
+
+// unsharedWriters never returns nil. The caller must hold k.mu.
+func (u Undo) unsharedWriters() []crdt.Inc {
+	k := u.k
+	r := k.rep.Replica()
+	idle := func(inc crdt.Inc) bool { return inc != r.Inc() && !k.index.HasCells(inc) }
+	return append([]crdt.Inc{}, slices.DeleteFunc(writersOf(r.Clock()), idle)...)
+}
+
+// advance calls selectWriters with k.mu held.
+func (u Undo) advance(now time.Time, id string, empty bool, selectWriters func() []crdt.Inc, keepStored bool) (next *Keyspace, err error) {
 	k := u.k
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	r := k.rep.Replica()
+	r, writers := k.rep.Replica(), selectWriters()
 	st := storage.KeyspaceState{Cells: k.rep.Remains(), Clock: r.Clock().Clone(), Pending: slices.Clone(r.Pending())}
 	moves := func(inc crdt.Inc) bool { return writers == nil || slices.Contains(writers, inc) }
 	if writers != nil {

@@ -190,6 +190,8 @@ func (n *Node) administerKeyspace(ctx context.Context, c *client.Call, fromPeer 
 		r.Document, err = n.admin.CompareReplicas(ctx, c.Keyspace)
 	case client.OpRecoverKeyspace:
 		r.Document, err = n.admin.RecoverKeyspace(ctx, c.Keyspace, c.Key)
+	case client.OpSupersede:
+		r.Document, err = n.replicas.Supersede(ctx, c)
 	case client.OpStartEpoch:
 		if c.Spec == nil || c.Epoch == nil {
 			return r, errNoOptions(c)

@@ -25,6 +25,9 @@
 //	7  missing   JSON: a keyspace that could not be saved. It replaces the end of an open keyspace
 //	8  security  the records of a client.SecurityPage
 //
+// In an eventual keyspace, the array of a frame of changes or of an end may have a fourth element, which
+// version 0.5 ignores: records of package provenance. Those of the end include the summary.
+//
 // The earlier formats are still read. In format 2, the keys of a strong keyspace have no expiry and
 // no metadata, and at most 1 KiB. Format 1, written by version 0.2, also has only kinds 1 to 5.
 //

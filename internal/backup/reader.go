@@ -36,6 +36,8 @@ type Part struct {
 	changes  position // the first frame of changes
 	pools    position // the first pool frame; zero if there is none
 	maxToken uint64   // highest allocation token among the saved pool blocks
+
+	lastProvenance []byte // the records in the end frame, which include the summary
 }
 
 // A position locates a frame in a file.
@@ -89,6 +91,7 @@ type frameReader struct {
 	offset     int64  // file offset of the most recently read frame
 	nextOffset int64  // file offset of the next frame
 	nextSeq    uint64 // expected sequence number of the next frame
+	provenance []byte // the fourth field of the most recently read frame, if any
 }
 
 func newFrameReader(r io.ReaderAt, from int64, n uint64) *frameReader {
@@ -114,6 +117,10 @@ func (f *frameReader) read() (kind uint64, body []byte, err error) {
 	d := wire.NewDecoder(f.buf)
 	more := d.Fields(3)
 	n, kind, body := d.Uint(), d.Uint(), d.Bin()
+	f.provenance = nil
+	if more > 0 {
+		f.provenance, more = d.Bin(), more-1
+	}
 	d.Skip(more, 0)
 	if err := d.End(); err != nil {
 		return 0, nil, err
@@ -217,6 +224,7 @@ func (s *verifier) step() error {
 		if k := &s.part.Keyspace; k.Mode == client.StrongMode { // the fences are from the same revision as the keys
 			k.Consul = describe.Moved(k.Name, s.fences)
 		}
+		s.part.lastProvenance = slices.Clone(s.provenance)
 		s.file.Count.add(s.count)
 		s.file.Parts, s.part, s.key = append(s.file.Parts, s.part), nil, ""
 		return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/model/provenance"
 )
 
 // A keyspaceRestore restores one keyspace: check examines it, and run writes it.
@@ -90,6 +91,7 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 			return err
 		}
 	}
+	lacking := k.prepareToSupersede(ctx, c)
 	pools, err := k.part.Keyspace.Apply(ctx, k.target, describe.ApplyOptions{
 		Settings: k.settingsPolicy(),
 		// After an interruption, the keyspace has keys, and WinsMissing would keep its lack of settings.
@@ -98,7 +100,7 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		Join:          true,
 		Pools:         k.part.Pools(),
 		KeepTokens:    !k.opts.NoEpoch,
-		WriteKeys:     func() error { return k.restoreKeys(ctx) },
+		WriteKeys:     func() error { return k.restoreKeys(ctx, lacking) },
 		DryRun:        k.opts.DryRun,
 	})
 	k.report.Pools, k.report.Blocks, k.report.BlocksInUse = pools.Pools, pools.Blocks, pools.InUse
@@ -118,7 +120,8 @@ func (k *keyspaceRestore) settingsPolicy() describe.Policy {
 	return describe.IfUnset
 }
 
-func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
+// restoreKeys writes the keys, and then their provenance, unless its summary is nil.
+func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.Summary) (err error) {
 	t, r := k.target, &k.report
 	route, err := k.file.Open(ctx, t, k.source, k.opts.DryRun)
 	if err != nil {
@@ -126,10 +129,17 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context) (err error) {
 	}
 	m := bulk.Merger{
 		Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins == WinsMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun,
-		AwaitReplicas: r.State != StateOccupied,
+		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {
 		err = route.Follow(ctx, &m, true)
+	}
+	switch {
+	case err != nil || summary == nil:
+	case m.Left > m.KeptEqual || route.Partial(): // an old node may have the only copy of those keys
+		k.warnOfOldNodes(t.Conn, "some keys were not restored")
+	default:
+		err = k.supersede(ctx, t.Conn, summary)
 	}
 	r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
 	if err != nil && r.State != StateOccupied && k.opts.Wins != WinsMissing {

@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/provenance"
 )
 
 // SaveOptions configure [Save].
@@ -221,8 +222,12 @@ func (j *saveJob) saveEventual(ctx context.Context, info *client.KeyspaceInfo, s
 		return err
 	}
 	k := Keyspace{Name: info.Name, Description: description}
-	if err := j.saveKeys(k, info, client.PackedContents(ctx, client.NewKeyspace(j.conn, info.Name))); err != nil {
+	source := tappedKeyspace{client.NewKeyspace(j.conn, info.Name), j.out}
+	if err := j.saveKeys(k, info, client.PackedContents(ctx, source)); err != nil {
 		return err
+	}
+	if j.out.tooLarge {
+		j.conn.Notef("warning: %s: all keys are saved, but %v; after a restore, empty the data directory of an old node before it joins", info.Name, provenance.ErrTooLarge)
 	}
 	return j.end(saved)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/model/provenance"
 )
 
 // A Writer writes a backup. Call Begin, Changes and End for each keyspace, and finally
@@ -20,6 +21,9 @@ type Writer struct {
 	key   []byte // most recently written key
 	count Count  // totals of the current keyspace
 	total Count
+
+	provenance []byte // the records that the next frame of changes, or the end, will carry
+	tooLarge   bool   // the current keyspace's provenance is unusable
 }
 
 // NewWriter writes the format line and the header to w, and returns a Writer for the
@@ -42,8 +46,15 @@ func (w *Writer) json(kind uint64, v any) error {
 
 func (w *Writer) frame(kind uint64, body func([]byte) []byte) error {
 	b, at := wire.OpenFrame(w.buf[:0])
-	b = wire.AppendUint(wire.AppendUint(wire.AppendArray(b, 3), w.next), kind)
-	w.buf = wire.SealFrame(wire.AppendBody(b, body), at)
+	fields := 3
+	if len(w.provenance) > 0 && (kind == frameChanges || kind == frameEnd) {
+		fields++
+	}
+	b = wire.AppendBody(wire.AppendUint(wire.AppendUint(wire.AppendArray(b, fields), w.next), kind), body)
+	if fields > 3 {
+		b, w.provenance = wire.AppendBin(b, w.provenance), w.provenance[:0]
+	}
+	w.buf = wire.SealFrame(b, at)
 	w.next++
 	_, err := w.w.Write(w.buf)
 	return err
@@ -52,7 +63,18 @@ func (w *Writer) frame(kind uint64, body func([]byte) []byte) error {
 // Begin starts a keyspace.
 func (w *Writer) Begin(k Keyspace) error {
 	w.count, w.key = Count{}, w.key[:0]
+	w.provenance, w.tooLarge = w.provenance[:0], false
 	return w.json(frameKeyspace, k)
+}
+
+// addProvenance adds encoded records to the current keyspace. They accumulate while all changes are
+// ephemeral, because version 0.5 rejects a frame without changes.
+func (w *Writer) addProvenance(records string) {
+	w.tooLarge = w.tooLarge || records == provenance.TooLarge || len(w.provenance)+len(records) > 2*provenance.MaxChunk
+	if w.tooLarge {
+		w.provenance, records = w.provenance[:0], provenance.TooLarge
+	}
+	w.provenance = append(w.provenance, records...)
 }
 
 // Changes writes one chunk of the changes that recreate the keyspace. The chunk must

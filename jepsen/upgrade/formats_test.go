@@ -47,6 +47,7 @@ var formats = []format{
 		json:   []string{"internal/backup.Head", "internal/backup.Keyspace", "internal/backup/describe.Pool", "internal/backup.Missing", "internal/backup.Count"},
 		binary: []string{"internal/backup.frame*", "client.Change"}},
 	{name: "description", json: []string{"internal/backup/describe.Description", "internal/backup/describe.Pool"}},
+	{name: "provenance", number: "internal/model/provenance.format", binary: []string{"internal/model/provenance.Records", "internal/model/provenance.record*"}},
 
 	{name: "store", number: "storage.annotatedFormat", files: `meshkv\.db|wal-\w+\.log`,
 		binary: []string{"storage.Batch", "storage.recordHeader", "storage.segmentHeader"}},

@@ -208,7 +208,7 @@ func anyNodeMayForward(c *client.Call) bool {
 		return offersEventual(c)
 	}
 	if c.Op != client.OpStartEpoch {
-		return c.Op == client.OpCreateKeyspace || c.Op == client.OpRemovedKeyspaces
+		return c.Op == client.OpCreateKeyspace || c.Op == client.OpSupersede || c.Op == client.OpRemovedKeyspaces
 	}
 	e := c.Epoch
 	if e == nil || e.Floor != 0 || e.Shadow {

@@ -66,8 +66,12 @@ func (s saved) restore(m *nodetest.Machine, o backup.RestoreOptions, hook func()
 		s.t.Fatal(err)
 	}
 	defer r.Close()
+	var dial client.DialOptions
+	if m.Node.Secured() {
+		dial.AccessToken = m.AdminToken()
+	}
 	var messages strings.Builder
-	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{m.Client(nil), hook}, Reporter: bulk.Reporter{Messages: &messages}})
+	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{m.Client(&dial), hook}, Reporter: bulk.Reporter{Messages: &messages}})
 	if err != nil {
 		return backup.KeyspaceReport{}, messages.String(), err
 	}

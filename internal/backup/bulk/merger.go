@@ -22,6 +22,7 @@ type Merger struct {
 	Override    bool // write even if the keyspace is frozen or over its limits
 	DryRun      bool // only count the changes
 	Quiet       bool // do not list the protected records
+	CompareKept bool // with OnlyMissing, count KeptEqual
 	// AwaitReplicas makes each write to an eventual keyspace wait for the other replicas. Otherwise
 	// the node may accept writes faster than it replicates them, and the others need a slower full copy.
 	AwaitReplicas bool
@@ -32,8 +33,9 @@ type Merger struct {
 
 	// Run sets these fields, even if it fails.
 	repair.Counts
-	Applied int // changes written
-	Expired int // values of the source that had expired
+	Applied   int // changes written
+	Expired   int // values of the source that had expired
+	KeptEqual int // keys among Left that already matched the source
 
 	skips *SkipList
 	queue *queue
@@ -119,6 +121,8 @@ func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
 		w := &repair.Write{Key: want.Key}
 		if have.Kind == want.Kind && !have.hasElementsOf(want) {
 			w.Skipped = lacksElements
+		} else if m.CompareKept && !have.Differs(want, now) {
+			m.KeptEqual++
 		}
 		m.count(w)
 		return nil

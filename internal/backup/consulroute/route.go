@@ -129,6 +129,9 @@ func (r *Route) Run(ctx context.Context, m *bulk.Merger, have Keys) error {
 	return m.Run(ctx, filter(have, stays), r.target.Storable(filter(r.want, stays)), r.saved.Count)
 }
 
+// Partial reports whether Run leaves out keys without counting them.
+func (r *Route) Partial() bool { return len(r.omitted)+len(r.stale) > 0 }
+
 // Follow writes the keys whose prefix has moved out of the keyspace since they were saved. It uses
 // the options of m, and adds to its counts. If override is true, no setting stops the writes.
 func (r *Route) Follow(ctx context.Context, m *bulk.Merger, override bool) error {

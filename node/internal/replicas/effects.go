@@ -123,7 +123,7 @@ func (s *Set) execute(now time.Time, e holdings.Effect, ks *keyspace.Keyspace, o
 		r.Keyspace.SetProvisional(r.claimed.Load())
 	case holdings.Move:
 		return s.moveProvisional(e, func(ks *keyspace.Keyspace, id string, empty bool) (*keyspace.Keyspace, error) {
-			return ks.Advance(now, id, empty)
+			return ks.Undo().AdvanceUnshared(now, id, empty)
 		}), nil
 	case holdings.Refuse:
 		out.refused = e.Why

@@ -91,7 +91,7 @@ func (s *Set) claimUnshared(ctx context.Context, r *Replica, verified bool) erro
 	if err := s.claimForGroup(ctx, id); err != nil || verified {
 		return err
 	}
-	for _, inc := range r.Keyspace.Writers() {
+	for _, inc := range r.Keyspace.Undo().UnsharedWriters() {
 		if err := s.cfg.Registry.Claim(ctx, system.Claim{ID: id, Writer: inc}, s.cfg.Env.Writer != nil); err != nil {
 			return err
 		}
