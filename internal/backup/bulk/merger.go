@@ -112,7 +112,8 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 }
 
 // lacksElements is the reason for keeping a set or map that an interrupted repair or a damaged disk may have left incomplete.
-const lacksElements undo.Reason = "it lacks some of the saved elements; unless a client has removed them, compare it with the copy that --as restores, or use --wins backup"
+const lacksElements undo.Reason = "it lacks some of the saved elements; unless a client has removed them, restore only this keyspace again with --as COPY, " +
+	"and add the missing ones from COPY with 'meshkv set add' or 'meshkv map put' (--wins backup would discard all newer elements and values)"
 
 // keepOrFinish leaves an existing key alone, unless an interrupted repair has written only a part of it.
 func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {

@@ -423,6 +423,20 @@ func TestRestoreOfMissingKeysNamesIncompleteMap(t *testing.T) {
 	})
 }
 
+func TestAdviceOnIncompleteSetKeepsNewerElements(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()+"/backup"
+		s.do("set add ks/set kept lost", "backup "+file, "set rm ks/set lost", "set add ks/set newer")
+		s.expect("restore --wins missing "+file, codeOK, "only this keyspace again with --as COPY.*'meshkv set add'.*--wins backup would discard")
+		s.do("restore " + file + " --keyspaces ks --as copy")
+		s.expect("set ls copy/set -o raw", codeOK, "^kept\nlost\n$")
+		s.do("set add ks/set lost")
+		s.expect("set ls ks/set -o raw", codeOK, "^kept\nlost\nnewer\n$")
+		s.do("restore --wins backup " + file)
+		s.expect("set ls ks/set -o raw", codeOK, "^kept\nlost\n$")
+	})
+}
+
 func TestRestoreOfMissingKeysKeepsTheRangeOfAPool(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}, t.TempDir()+"/backup"
