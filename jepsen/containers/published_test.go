@@ -4,10 +4,12 @@ package containers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/internal/containernet"
 )
@@ -49,4 +51,26 @@ func TestPublishedPortKeepsTheSourceAddress(t *testing.T) {
 			t.Errorf("port %d: the server sees %v, want %v", port, got, client.addr)
 		}
 	}
+}
+
+// The port is published on the network without the default route, and the server does not choose its source address.
+func TestPublishedUDPPortAnswers(t *testing.T) {
+	h, back, front := newTwoLegged(t)
+	server := listenUDP(t, back.ns, ":5000")
+	h.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", h.addr.String(), "-p", "udp", "--dport", "9000", "-j", "DNAT", "--to", front.addr.String()+":5000")
+	h.startDaemon()
+	h.in(back.ns).awaitOutput("32765", "ip", "rule")
+	client, err := h.site.outside.DialContext(t.Context(), "udp4", h.addr.String()+":9000")
+	must(t, err)
+	defer client.Close()
+	deadline, buf := time.Now().Add(awaitTimeout), make([]byte, 16)
+	must(t, errors.Join(server.SetDeadline(deadline), client.SetDeadline(deadline)))
+	_, err = client.Write([]byte("ping"))
+	must(t, err)
+	n, from, err := server.ReadFrom(buf)
+	must(t, err)
+	_, err = server.WriteTo(buf[:n], from)
+	must(t, err)
+	_, err = client.Read(buf)
+	must(t, err)
 }

@@ -31,23 +31,49 @@ func (f *portFinder) find(h containernet.Host, exits []exit) publishedPorts {
 		return nil
 	}
 	if h.Runtime == containernet.CNI { // which keeps no record of the ports
-		if f.nat == "" && f.err == nil {
-			f.nat, f.err = table{name: "nat"}.list(context.Background()) // run has a timeout
-		}
-		if f.err != nil {
-			return nil
-		}
-		return mappedPorts(f.nat, exits)
+		return f.mapped(exits)
 	}
-	published := publishedPorts{}
-	for _, c := range h.Containers {
-		if slices.ContainsFunc(exits, func(e exit) bool { return e.addr == c.Addr }) {
-			for _, e := range exits { // the engine does not report which address it has chosen
-				published[e.addr] = c.Ports
-			}
-		}
+	i := slices.IndexFunc(h.Containers, func(c containernet.Container) bool {
+		return slices.ContainsFunc(exits, func(e exit) bool { return e.addr == c.Addr })
+	})
+	if i < 0 {
+		return nil
+	}
+	// The engine does not report which address it has chosen. That matters only for UDP; see unboundReplyRules.
+	ports, published := h.Containers[i].Ports, publishedPorts{}
+	var mapped publishedPorts
+	if slices.ContainsFunc(ports, isUDP) {
+		mapped = f.mapped(exits)
+	}
+	for _, e := range exits {
+		published[e.addr] = slices.DeleteFunc(slices.Clone(ports), func(p containernet.Port) bool {
+			return isUDP(p) && mapped.elsewhere(e.addr, p) && !slices.Contains(mapped[e.addr], p)
+		})
 	}
 	return published
+}
+
+func isUDP(p containernet.Port) bool { return p.Protocol == "udp" }
+
+// elsewhere reports whether the port is published at another address than addr.
+func (p publishedPorts) elsewhere(addr netip.Addr, port containernet.Port) bool {
+	for other, ports := range p {
+		if other != addr && slices.Contains(ports, port) {
+			return true
+		}
+	}
+	return false
+}
+
+// mapped returns the ports that the host's firewall translates to the exits, or nil if they are unknown.
+func (f *portFinder) mapped(exits []exit) publishedPorts {
+	if f.nat == "" && f.err == nil {
+		f.nat, f.err = table{name: "nat"}.list(context.Background()) // run has a timeout
+	}
+	if f.err != nil {
+		return nil
+	}
+	return mappedPorts(f.nat, exits)
 }
 
 // mappedPorts finds the published ports in a listing of the table nat.

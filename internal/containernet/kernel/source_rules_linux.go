@@ -113,7 +113,7 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 		if len(without(stalled, have)) > 0 {
 			p.add(func() error { return os.WriteFile(dynamicAddrSysctl, []byte("1"), 0) })
 		}
-		want = slices.Concat(want, replyRules(e, netip.Prefix{}, published, have), stalled)
+		want = slices.Concat(want, replyRules(e, netip.Prefix{}, published, have), unboundReplyRules(e, published, have), stalled)
 	}
 	if len(want) > 0 {
 		want = slices.Insert(want, 0, specificRule)
@@ -141,6 +141,20 @@ func replyRules(e exit, clients netip.Prefix, published publishedPorts, current 
 	}
 	for _, r := range portRanges(ports) {
 		rules = append(rules, sourceRule{e.addr, clients, r, e.table()})
+	}
+	return rules
+}
+
+// unboundReplyRules returns the rules for the UDP ports that are published only on e. A reply from a socket
+// that listens on all addresses has no source address yet, and would take that of the default route.
+func unboundReplyRules(e exit, published publishedPorts, current []sourceRule) (rules []sourceRule) {
+	ports, known := published[e.addr]
+	if !known {
+		return slices.DeleteFunc(slices.Clone(current), func(r sourceRule) bool { return !r.from.IsUnspecified() || r.table != e.table() })
+	}
+	ports = slices.DeleteFunc(slices.Clone(ports), func(p containernet.Port) bool { return !isUDP(p) || published.elsewhere(e.addr, p) })
+	for _, r := range portRanges(ports) {
+		rules = append(rules, sourceRule{from: netip.IPv4Unspecified(), ports: r, table: e.table()})
 	}
 	return rules
 }
