@@ -197,9 +197,16 @@ func (d *daemon) announce(ctx context.Context) error {
 	if e, _ := d.hosts.Get(hostPrefix + self.Name); err != nil || bytes.Equal(e.Value, value) {
 		return err
 	}
-	d.announced.Store(&value)
-	if _, err = d.ks.Put(ctx, hostPrefix+self.Name, value, nil); err != nil && !temporary(err) && ctx.Err() == nil {
+	if err = d.redefineLost(ctx); err == nil {
+		d.announced.Store(&value)
+		_, err = d.ks.Put(ctx, hostPrefix+self.Name, value, nil)
+	}
+	switch {
+	case temporary(err) || errors.Is(err, errDefinitionsPending):
+	case errors.Is(err, client.ErrDenied):
 		d.stop(fmt.Errorf("announce the subnet: %w", err))
+	default: // a full disk or a frozen keyspace must not stop DNS
+		d.report(ctx, "announcement", err)
 	}
 	return err
 }

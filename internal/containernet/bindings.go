@@ -24,6 +24,13 @@ func networkTask(network string) string { return "network " + network }
 
 // definitions returns the named networks that should exist, and whether they are known yet.
 func (d *daemon) definitions() (definitions []Definition, known bool) {
+	if definitions, known = d.storedDefinitions(); known {
+		definitions = append(definitions, d.lostDefinitions(definitions)...)
+	}
+	return definitions, known
+}
+
+func (d *daemon) storedDefinitions() (definitions []Definition, known bool) {
 	m := d.named.Load()
 	if m == nil || !wait.Closed(m.Synced()) {
 		return nil, false
@@ -33,7 +40,7 @@ func (d *daemon) definitions() (definitions []Definition, known bool) {
 
 // followDefinitions binds the named networks, until ctx is done.
 func (d *daemon) followDefinitions(ctx context.Context) {
-	changed := func() { wait.Notify(d.binding); wait.Notify(d.networks) }
+	changed := func() { wait.Notify(d.binding); wait.Notify(d.networks); wait.Notify(d.announcement) }
 	m := client.NewMap(d.ks, definitionPrefix, &client.MapOptions{OnChange: func(client.MapChange) { changed() }})
 	defer m.Close()
 	d.named.Store(m)
@@ -161,6 +168,9 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 		if isolated == nil || !slices.ContainsFunc(*isolated, func(i Segment) bool { return i.Name == s.Name && i.Subnet == s.Subnet }) {
 			// maintainIsolation wakes this task, or reports why it cannot.
 			return d.changeState(func(h *Host) error { h.Named.setReady(s.Name, false); return nil })
+		}
+		if slices.ContainsFunc(d.unannounced(self), func(b Binding) bool { return b.Name == s.Name && !b.Ready }) {
+			return nil // the announcement wakes this task; see lostDefinitions
 		}
 		d.reconnectStranded(ctx, s, d.takeInventory(ctx)) // a prune may have continued since the last inventory
 		if err = d.Runtime.Create(ctx, self, s); err == nil {

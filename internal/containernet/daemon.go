@@ -51,7 +51,10 @@ type Options struct {
 	// may call Connect again, but not concurrently.
 	Connect func(context.Context) error
 	// Agent is the same agent as Cluster.
-	Agent     client.Caller
+	Agent client.Caller
+	// Hold holds a key at that agent.
+	Hold func(context.Context, client.HoldEntry) (client.Hold, error)
+	// WireGuard is the device that the host uses if the network's tunnel is WireGuard.
 	WireGuard WireGuardDevice
 	// Underlay is the interface or local address of the tunnel endpoint. Default: the
 	// address that the agent advertises.
@@ -218,7 +221,9 @@ func (d *daemon) followAgent(ctx context.Context) (err error) {
 		if d.wakeRouting(); c.Key != hostPrefix+name {
 			return
 		}
-		wait.Notify(d.announcement)
+		if wait.Notify(d.announcement); bindingsDiffer(c) {
+			wait.Notify(d.networks)
+		}
 		if last := d.announced.Load(); last == nil || c.Next == nil || !bytes.Equal(c.Next.Value, *last) {
 			wait.Notify(d.allocation) // possibly a force-leave or a restore, which also change the pool
 		}
@@ -236,6 +241,7 @@ func (d *daemon) followAgent(ctx context.Context) (err error) {
 			d.changeRoster(func() { d.hosts = hosts })
 			wg.Go(func() { repeat(ctx, nil, trustInterval, d.followTrust) })
 			wg.Go(func() { repeat(ctx, d.announcement, confirmInterval, d.announce) })
+			wg.Go(func() { d.holdPresence(ctx) })
 			wg.Go(func() { d.answerSurveys(ctx) })
 			wg.Go(func() { d.followDefinitions(ctx) })
 			wg.Go(func() { repeat(ctx, d.allocation, confirmInterval, d.confirm) })

@@ -117,11 +117,17 @@ func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
 			r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, h.Name, h.Name+" reports: "+p, "see 'journalctl -u meshkv-net' on "+h.Name))
 		}
 	}
+	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Self }); i >= 0 && o.Local != nil && members[i].Name != o.Local.Host.Name {
+		r.Self = o.Local.Host.Name
+		r.Problems = append(r.Problems, renamed(r.Self, members[i].Name))
+		return r, nil
+	}
 	if o.Local != nil {
 		err = r.probe(ctx, o, statusOf(o.Local.Host, members))
 	}
+	err = errors.Join(err, r.checkPresence(ctx, o))
 	for _, h := range r.Hosts {
-		if h.Probe == "" && (h.Agent == client.MemberLeft || h.Agent == "unknown") {
+		if (h.Probe == "" || h.Probe == "ok") && (h.Agent == client.MemberLeft || h.Agent == "unknown") {
 			r.Problems = append(r.Problems, hostDown(h))
 		}
 	}
@@ -156,6 +162,13 @@ func hostDown(h HostStatus) problem.Problem {
 	return hostProblem(problem.NetHost, h.Name, fmt.Sprintf("%s holds the subnet %v, but its agent is %s", h.Name, h.Subnet, h.Agent),
 		"start the host, or repair the network to it. This host may be the one that is cut off, so "+problem.CheckOtherSide+
 			". If the host is gone permanently, free the subnet: meshkv force-leave "+h.Name)
+}
+
+// renamed describes a host whose agent has another name than the node that has joined the network.
+func renamed(host, agent string) problem.Problem {
+	return hostProblem(problem.NetDaemon, host,
+		fmt.Sprintf("this machine has joined the network as %s, but its agent is now %s, so its containers lose their connections and names", host, agent),
+		fmt.Sprintf("stop its containers, run 'meshkv net leave', and restart the unit meshkv-net. If the machine was renamed, and is not a clone, also run 'meshkv force-leave %s'", host))
 }
 
 // probe checks this host, and then its peers.

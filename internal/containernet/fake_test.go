@@ -312,7 +312,7 @@ func newHost(t *testing.T, m *nodetest.Machine, number int, token string) *testH
 // connect makes m the host's agent.
 func (h *testHost) connect(m *nodetest.Machine) {
 	c := m.Client(&client.DialOptions{AccessToken: h.token})
-	h.Machine, h.options.Cluster, h.options.Catalog = m, c, c.Services()
+	h.Machine, h.options.Cluster, h.options.Catalog, h.options.Hold = m, c, c.Services(), c.Hold
 	h.openSocket()
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
+	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 )
 
@@ -81,7 +82,11 @@ func join(ctx context.Context, o Options) (State, error) {
 	if err := useTunnel(o, tunnel, &s.Host); err != nil {
 		return s, err
 	}
-	return s, s.save(o.Dir)
+	if err = s.save(o.Dir); !isNew && oserr.DiskFull(err) { // the next start derives the same changes
+		o.Logger.Warn("starting without updating the state directory", "err", err)
+		return s, nil
+	}
+	return s, err
 }
 
 // acceptable returns the tunnel that h uses if the network's is t, and an error if it refuses t.

@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/notes"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/cli/supervisor"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -63,9 +64,7 @@ func (a *app) holdEntry(ctx context.Context, what string, entry client.HoldEntry
 		return err
 	}
 	defer c.Close()
-	holder, ok := c.(interface {
-		Hold(context.Context, client.HoldEntry) (client.Hold, error)
-	})
+	holder, ok := c.(remote.Holder)
 	if !ok {
 		return fmt.Errorf("hold %s: this connection does not support holds", what)
 	}

@@ -127,7 +127,7 @@ func (a *app) netRun(ctx context.Context, k kernel.System, o netRunFlags) error 
 			}
 			return err
 		},
-		Agent: c, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, AnySource: anySource, ServeDNS: resolver.Serve,
+		Agent: c, Hold: c.Hold, WireGuard: k.WireGuard(), Underlay: o.underlay, MTU: o.mtu, AnySource: anySource, ServeDNS: resolver.Serve,
 		RequireWireGuard: o.requireWireGuard, NoRelay: !o.relay, Refusal: a.agentRefusal(), AllowedRoutes: allowedRoutes,
 		Ready: func(h containernet.Host) {
 			log.Info("container network is ready", "node", h.Name, "subnet", h.Subnet, "mtu", h.MTU, "usage", netUsage(h))
@@ -161,6 +161,14 @@ func (n *lateNode) Call(ctx context.Context, c *client.Call) (client.Reply, erro
 	case <-ctx.Done():
 		return client.Reply{}, fmt.Errorf("%w: the agent has not started", client.ErrUnavailable)
 	}
+}
+
+func (n *lateNode) Hold(ctx context.Context, e client.HoldEntry) (client.Hold, error) {
+	holder, ok := n.Node.(remote.Holder)
+	if !ok {
+		return nil, errors.New("this connection does not support holds")
+	}
+	return holder.Hold(ctx, e)
 }
 
 func (n *lateNode) Close() error {

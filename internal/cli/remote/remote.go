@@ -33,7 +33,15 @@ type Inspector interface {
 	Reload(ctx context.Context, logLevel string) (client.Reloaded, error)
 }
 
-var _ Inspector = (*client.Client)(nil)
+// A Holder is a connection that can hold keys and services.
+type Holder interface {
+	Hold(context.Context, client.HoldEntry) (client.Hold, error)
+}
+
+var (
+	_ Inspector = (*client.Client)(nil)
+	_ Holder    = (*client.Client)(nil)
+)
 
 const (
 	// NoTimeout is a practically infinite timeout, for APIs in which zero selects a
