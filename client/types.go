@@ -44,7 +44,7 @@ type RightsError struct {
 
 // Error implements error.
 func (e *RightsError) Error() string {
-	return fmt.Sprintf("%v: it has %d and needs %d for this change. Transfer quota from another node, or make the change on a node that has enough. A restarted node gets its quota back once all replicas are running. If the node with the quota is permanently gone, delete the counter and create it again", ErrRights, e.Have, e.Need)
+	return fmt.Sprintf("%v: it has %d and needs %d for this change. Transfer quota from another node, or make the change on a node that has enough. After a clean restart, a node gets its quota back once all replicas are running. If a crash has lost the quota, delete the counter and create it again", ErrRights, e.Have, e.Need)
 }
 
 // Unwrap returns ErrRights.

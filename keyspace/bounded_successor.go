@@ -27,20 +27,12 @@ func (s *succession) note(key string) {
 // goroutine calls Due, Claim, Confirms for each other replica, and Inherit; see [crdt.Draft.BoundedInherit].
 type QuotaSuccessor struct{ Keyspace *Keyspace }
 
-// WithQuota returns those of incs that have quota in any counter.
-func (s QuotaSuccessor) WithQuota(incs []crdt.Inc) (found []crdt.Inc) {
+// HasCounters reports whether the keyspace contains a bounded counter.
+func (s QuotaSuccessor) HasCounters() bool {
 	k := s.Keyspace
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for key := range shrink.Keys(&k.bounded) {
-		b, _, _ := crdt.BoundedValue(k.index.Ascend(key, "")) // no quota is reported if the value overflows
-		for inc, n := range b.Rights {
-			if n > 0 && slices.Contains(incs, inc) && !slices.Contains(found, inc) {
-				found = append(found, inc)
-			}
-		}
-	}
-	return found
+	return k.bounded.Len() > 0
 }
 
 // Due sets the incarnations to inherit from, and reports whether there is anything to inherit. While

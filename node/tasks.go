@@ -64,7 +64,6 @@ func (n *Node) run(stop context.Context) {
 // startTasks starts the background tasks of the node's components, and adds them to the
 // WaitGroup. They run until ctx is done.
 func (n *Node) startTasks(ctx context.Context, tasks *sync.WaitGroup) {
-	n.incarnations.LoadRuns()
 	n.replicas.Reassess() // a node without peers is synced before any task or client asks
 	cancel := n.end.cancel
 	extend := make(chan struct{}, 1) // n.tick signals here when n.extendClock must persist a new clock bound

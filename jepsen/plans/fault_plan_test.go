@@ -67,7 +67,6 @@ var fixedPlans = map[string]string{
 	"erasing beside an incomplete log":     "open servers=3 agents=0 workloads=leaders wipe-log:2+kill erase/leaders",
 	"erasing the copy of a Consul prefix":  "open servers=1 agents=0 workloads=consul-prefix remove/consul-prefix erase/consul-prefix",
 	"the quota of a node without peers":    "open servers=1 agents=0 workloads=bounded-counters upgrade readdress",
-	"the quota of killed nodes":            "open servers=3 agents=0 workloads=bounded-counters upgrade+kill fault/kill",
 	"a stop notice from an old address":    "open servers=1 agents=1 readdress fault/one-way-halves+long",
 	"repairs beside pushes and locks":      "open servers=1 agents=1 workloads=files,redis-locks undo/files restore-keys/redis-locks+overwrite",
 }

@@ -122,12 +122,14 @@ func (r *faultRun) boundedCounters() *feature {
 }
 
 // auditQuota checks that the nodes together may not subtract more than a counter's value. If the
-// plan only restarts or kills nodes, they must not have lost any quota either.
+// plan only restarts nodes cleanly, they must not have lost any quota either.
 func (r *faultRun) auditQuota(ctx context.Context, f *feature) error {
 	if r.plan.Partial > 0 { // a node without a replica reports the quota of another one
 		return nil
 	}
-	lossless := !r.plan.Churn && !slices.ContainsFunc(r.plan.Steps, mayLoseQuota)
+	lossless := !r.plan.Churn && !slices.ContainsFunc(r.plan.Steps, func(s operator.Step) bool {
+		return s.Has(operator.Kill) || s.Procedure != operator.Upgrade && s.Procedure != operator.Readdress
+	})
 	for _, key := range f.keys() {
 		var counter struct{ Value, Rights int64 }
 		var quota int64
@@ -146,18 +148,4 @@ func (r *faultRun) auditQuota(ctx context.Context, f *feature) error {
 		}
 	}
 	return nil
-}
-
-// mayLoseQuota reports whether a step does more than restart nodes with their disks. A killed node
-// must also keep its address.
-func mayLoseQuota(s operator.Step) bool {
-	switch s.Procedure {
-	case operator.Upgrade:
-		return false
-	case operator.Readdress:
-		return s.Has(operator.Kill)
-	case operator.Fault:
-		return s.Has(operator.Forever) || !slices.Contains([]string{killOne, killMinority, killServers}, s.Kind)
-	}
-	return true
 }

@@ -99,7 +99,7 @@ var formats = []format{
 	{name: "refused", files: `refused`, layout: `\S+\n(?s).+\n`},
 	{name: "incarnation", files: `incarnation`, layout: `\S+ [0-9a-f]+\n`},
 	{name: "origins", files: `origins`, layout: `([0-9a-f]+ \S+\n)*`},
-	{name: "runs", files: `runs`, json: []string{"node/internal/incarnation.runsRecord"}},
+	{name: "stopped", files: `stopped`, layout: `([0-9a-f]+\n)*`},
 	{name: "known-members", files: `members\.known`, layout: `(seed \S+\n|member \S+ \S+\n)*`},
 	{name: "log-end", files: `log-end`, layout: `\S+ \d+ [0-9a-f]{8}\n`},
 	{name: "seniority", files: `seniority`, layout: `\d+`},

@@ -24,7 +24,7 @@ import (
 // The files that a Manager keeps in the data directory.
 const (
 	incarnationFile = "incarnation" // "NAME INC": the node name and incarnation of the last run
-	runsFile        = "runs"        // a runsRecord
+	stoppedFile     = "stopped"     // one line "INC" for each of endedIncs; exists from a clean stop to the next start
 	originsFile     = "origins"     // one line "INC NAME" for each known incarnation of any node
 )
 
@@ -59,10 +59,7 @@ func Last(dir string) (name string, inc crdt.Inc, err error) {
 // restarts before a retry succeeds, those ephemeral keys stay hidden, but are deleted
 // only when the cluster reaps inc as a failed member.
 func (m *Manager) persist(inc crdt.Inc) error {
-	err := m.saveRuns()
-	if err == nil {
-		err = durable.ReplaceFile(filepath.Join(m.cfg.DataDir, incarnationFile), fmt.Appendf(nil, "%s %s\n", m.cfg.DataDirName, inc))
-	}
+	err := durable.ReplaceFile(filepath.Join(m.cfg.DataDir, incarnationFile), fmt.Appendf(nil, "%s %s\n", m.cfg.DataDirName, inc))
 	if oserr.DiskFull(err) {
 		m.log.Debug("cannot write the incarnation file because the disk is full; will retry", "err", err)
 		wait.Notify(m.diskFull)
@@ -100,6 +97,9 @@ func (m *Manager) SupersedePrevious() error {
 	err := m.persist(m.cfg.Env.Inc)
 	failpoint.Hit("node.incarnation.after-write")
 	m.SaveOrigins()
+	if err == nil {
+		m.takeStopped()
+	}
 	return err
 }
 

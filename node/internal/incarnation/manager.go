@@ -43,7 +43,7 @@ type Manager struct {
 	cfg      Config
 	log      *slog.Logger
 	previous crdt.Inc // of the node's previous run, or 0
-	runs     lineage
+	ended    endedIncs
 
 	// Each of these channels signals one event, and has capacity 1.
 	diskFull chan struct{} // the incarnation file could not be written
@@ -53,7 +53,6 @@ type Manager struct {
 // New returns a manager.
 func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg, log: cfg.Logger, previous: previousIncarnation(&cfg), diskFull: make(chan struct{}, 1), recheck: make(chan struct{}, 1)}
-	m.runs.current.Incs = []crdt.Inc{cfg.Env.Inc}
 	cfg.Directory.Describe(func(r *peers.Record) {
 		if cfg.Env.Writing() == cfg.Env.Inc { // by the time of a renewal, the members may have forgotten it
 			r.Previous = m.previous

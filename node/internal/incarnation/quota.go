@@ -23,9 +23,7 @@ import (
 const (
 	// inheritInterval is how often a node checks for quota to inherit.
 	inheritInterval = 8 * pulse.Beat
-	// drainTime is ample for a running replica to process the frames that were already on their way to it.
-	drainTime = 5 * time.Second
-	// catchUpTime is how long the writes that the replicas have reported may take to reach this node.
+	// catchUpTime is how long a write may take to reach another replica before an attempt to inherit fails.
 	catchUpTime = time.Second
 )
 
@@ -65,10 +63,10 @@ func (h *Handoff) InheritUnreplicated() {
 
 // dueReplicas returns the synced replicas in which there is quota to inherit.
 func (h *Handoff) dueReplicas() (due []*replicas.Replica) {
-	if h.cfg.Incarnations.cfg.Draining() || !h.cfg.Replicas.Status(holdings.Members).Verified {
+	ended := h.cfg.Incarnations.ended.list()
+	if len(ended) == 0 || h.cfg.Incarnations.cfg.Draining() || !h.cfg.Replicas.Status(holdings.Members).Verified {
 		return nil
 	}
-	ended := h.predecessors(h.cfg.Directory.View())
 	for _, r := range h.cfg.Replicas.All() {
 		synced := r.State() == knowledge.Synced && r.Complete() && !r.Leaving()
 		if synced && (keyspace.QuotaSuccessor{Keyspace: r.Keyspace}).Due(ended) {
@@ -78,30 +76,13 @@ func (h *Handoff) dueReplicas() (due []*replicas.Replica) {
 	return due
 }
 
-// predecessors returns the incarnations from which this node may inherit, given the members in view.
-func (h *Handoff) predecessors(view *peers.View) []crdt.Inc {
-	m := h.cfg.Incarnations
-	var members []string // sorted; computed only if a run has crashed
-	return m.runs.predecessors(m.cfg.Env.Writing(), func(name string) bool {
-		if members == nil {
-			members = namesOf(view.PossibleHolders(holdings.Members))
-		}
-		_, found := slices.BinarySearch(members, name)
-		return found
-	})
-}
-
 // inherit makes one attempt to take over the quota that is due in r.
 func (h *Handoff) inherit(ctx context.Context, r *replicas.Replica) error {
-	view := h.cfg.Directory.View()
-	holders := view.PossibleHolders(r.ID.Name)
+	holders := h.cfg.Directory.View().PossibleHolders(r.ID.Name)
 	if i := slices.IndexFunc(holders, func(m *peers.Member) bool { return !m.Healthy() }); i >= 0 {
 		return fmt.Errorf("replica %s is down", holders[i].Name)
 	}
 	successor := keyspace.QuotaSuccessor{Keyspace: r.Keyspace}
-	if !successor.Due(h.predecessors(view)) { // the witnesses must be members in the same view
-		return nil
-	}
 	claims := successor.Claim(h.cfg.Now())
 	if len(holders) > 0 {
 		if err := h.confirmClaims(ctx, r, holders, claims); err != nil {
@@ -119,14 +100,7 @@ func (h *Handoff) inherit(ctx context.Context, r *replicas.Replica) error {
 
 // confirmClaims returns nil if all replicas have stored the claims, and r has all their writes.
 func (h *Handoff) confirmClaims(ctx context.Context, r *replicas.Replica, holders []*peers.Member, claims crdt.Dots) error {
-	// The first answers only show that the replicas are running, and so will have drained their links.
-	if _, err := h.collectAcks(ctx, r, holders); err != nil {
-		return err
-	}
-	if err := wait.Sleep(ctx, drainTime); err != nil {
-		return err
-	}
-	if _, err := r.Keyspace.HandoffAck(ctx); err != nil { // waits until the claims are on this node's disk too
+	if err := wait.Sleep(ctx, catchUpTime); err != nil {
 		return err
 	}
 	acks, err := h.collectAcks(ctx, r, holders)

@@ -149,7 +149,6 @@ func (m *Manager) renew(ctx context.Context, reason string, routine bool) error 
 		}
 		now = m.cfg.Now()
 	}
-	m.runs.add(next)
 	if m.cfg.DataDir != "" { // record next on disk before using it, so that the node can close it after a crash
 		if err := m.persist(next); err != nil {
 			return err
@@ -162,13 +161,13 @@ func (m *Manager) renew(ctx context.Context, reason string, routine bool) error 
 	// opened with the old incarnation and be missed by this loop.
 	d.Replicas.Exclusive(func() {
 		cause := m.Cause()
-		if cause == keyspace.CauseDoubted {
-			m.runs.disown(old)
-		}
 		d.Env.SetInc(next)
 		for _, ks := range d.Replicas.Keyspaces() {
 			r := ks.Renew(now, next, cause)
 			sum.Put, sum.Superseded, sum.Expired = sum.Put+r.Put, sum.Superseded+r.Superseded, sum.Expired+r.Expired
+		}
+		if cause != keyspace.CauseDoubted { // another process may be using old too
+			m.ended.add(old)
 		}
 	})
 	m.log.Info("this node switched to a new incarnation (writer ID)", "reason", reason, "former", old, "next", next,
@@ -181,16 +180,8 @@ func (m *Manager) renew(ctx context.Context, reason string, routine bool) error 
 
 	d.Replicas.Flush(ctx, renewFlushTimeout)
 	addr := d.Mesh.Addr()
-	if err := d.Mesh.SetInc(uint64(next)); err != nil {
+	if err := d.Mesh.SetInc(uint64(next)); err != nil || d.Mesh.Addr() == addr {
 		return err
-	}
-	if d.DataDir != "" { // the address may have changed, or old may have been disowned
-		if err := m.persist(next); err != nil {
-			return err
-		}
-	}
-	if d.Mesh.Addr() == addr {
-		return nil
 	}
 	if err := d.Directory.Register(ctx); err != nil {
 		m.log.Warn("failed to update the member directory, which still has the old address of this node", "err", err)

@@ -1,0 +1,106 @@
+package node_test
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/node"
+)
+
+// wantNoOverspending checks that m, after ample time to inherit, refuses to subtract from the
+// counter of createBounded. The caller has already subtracted all of that node's quota.
+func wantNoOverspending(t *testing.T, m *nodetest.Machine) {
+	t.Helper()
+	nodetest.Settle(time.Minute)
+	if _, err := client.BoundedOf(open(t, m, "k"), "b").Add(t.Context(), -1); !errors.Is(err, client.ErrRights) {
+		t.Errorf("subtraction of quota that was already spent: got %v, want ErrRights", err)
+	}
+}
+
+// A standby with a copy of the disk takes over the address of a node that is only cut off.
+func TestQuotaAfterFailoverOfAddress(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 2})
+		standby := c.Net.Host("standby")
+		cfg := node.Config{Name: "vm", Join: []string{"a1:7950"}}
+		m := c.Start(cfg)
+		nodes = append(nodes, m)
+		nodetest.AwaitReady(t, nodes...)
+		createBounded(t, nodes)
+		c.Net.Isolate(m.Name())
+		nodetest.Settle(30 * time.Second)
+		cfg.Advertise = m.Node.MeshAddr() // as behind NAT, where clones have the same address and only dial out
+		clone := c.NewMachineOn(standby, cfg)
+		clone.Disk.RollBack(m.Disk.Snapshot())
+		clone.Start()
+		subtract(t, m, 10)
+		wantNoOverspending(t, clone)
+	})
+}
+
+func TestQuotaAfterRestoreOfRunningNode(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 3})
+		m := nodes[2]
+		createBounded(t, nodes)
+		c.Net.Isolate(m.Name())
+		nodetest.Settle(time.Minute)
+		backup := m.Disk.Snapshot()
+		subtract(t, m, 10)
+		m.Stop()
+		m.Disk.RollBack(backup)
+		c.Net.Heal()
+		m.Start()
+		wantNoOverspending(t, m)
+	})
+}
+
+// The snapshot predates the replica that knows the subtraction.
+func TestQuotaAfterRestoreOfFirstNode(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 1})
+		m := nodes[0]
+		createBounded(t, nodes)
+		nodetest.Settle(time.Second)
+		backup := m.Disk.Snapshot()
+		peer := c.Start(node.Config{Name: "peer", Join: []string{m.JoinAddr(false)}})
+		nodetest.AwaitReady(t, m, peer)
+		subtract(t, m, 10)
+		nodetest.AwaitConverged(t, "k", m, peer)
+		m.Crash()
+		m.Disk.RollBack(backup)
+		c.Net.Isolate(m.Name())
+		m.Start()
+		wantNoOverspending(t, m)
+	})
+}
+
+// A node with seeds waits for its cluster, which has the claim of a later run.
+func TestQuotaAfterRestoreOfStoppedFirstNode(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		m := c.Start(node.Config{Name: "m"})
+		createBounded(t, c.Machines())
+		m.Stop()
+		backup := m.Disk.Snapshot()
+		m.Start()
+		peer := c.Start(node.Config{Name: "peer", Join: []string{"m:7950"}})
+		nodetest.AwaitReady(t, m, peer)
+		subtract(t, m, 10)
+		nodetest.AwaitConverged(t, "k", m, peer)
+		m.Crash()
+		m.Disk.RollBack(backup)
+		m.Config.Join = []string{"peer:7950"}
+		c.Net.Isolate(m.Name())
+		m.Start()
+		wantNoOverspending(t, m)
+		c.Net.Heal()
+		wantNoOverspending(t, m)
+	})
+}
