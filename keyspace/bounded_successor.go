@@ -42,8 +42,9 @@ func (s QuotaSuccessor) Due(ended []crdt.Inc) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	due := &k.succession.due
+	ended = slices.DeleteFunc(slices.Clone(ended), s.belowHorizon)
 	if !slices.Equal(ended, k.succession.ended) {
-		k.succession.ended = slices.Clone(ended)
+		k.succession.ended = ended
 		for key := range shrink.Keys(&k.bounded) {
 			due.Set(key, struct{}{})
 		}
@@ -55,6 +56,10 @@ func (s QuotaSuccessor) Due(ended []crdt.Inc) bool {
 	}
 	return due.Len() > 0
 }
+
+// belowHorizon reports whether the replica may have discarded writes of inc, and with them a
+// subtraction. The caller must hold the keyspace's mu.
+func (s QuotaSuccessor) belowHorizon(inc crdt.Inc) bool { return inc < s.Keyspace.rep.Horizon() }
 
 // Claim claims the quota that is due, and returns the dots that every other replica must confirm.
 func (s QuotaSuccessor) Claim(now time.Time) (claims crdt.Dots) {
@@ -101,6 +106,7 @@ func (s QuotaSuccessor) Confirms(ack []byte, claims crdt.Dots) error {
 func (s QuotaSuccessor) Inherit(now time.Time) {
 	k := s.Keyspace
 	k.drive(now, func() {
+		k.succession.ended = slices.DeleteFunc(k.succession.ended, s.belowHorizon) // the horizon may have risen since Due
 		ended := func(sp crdt.Span) bool { return slices.Contains(k.succession.ended, sp.Inc) }
 		if !slices.ContainsFunc(k.rep.BufferedDots(), ended) { // a buffered write may be a subtraction
 			s.updateDue(now, (*crdt.Draft).BoundedInherit)

@@ -1,7 +1,13 @@
 package node_test
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -102,5 +108,83 @@ func TestQuotaAfterRestoreOfStoppedFirstNode(t *testing.T) {
 		wantNoOverspending(t, m)
 		c.Net.Heal()
 		wantNoOverspending(t, m)
+	})
+}
+
+// Damage destroys the record of a subtraction.
+func TestQuotaAfterSalvage(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		const amount = 0x1234567890
+		m := c.Start(node.Config{Name: "m"})
+		must(client.BoundedOf(open(t, m, "k"), "b").Create(t.Context(), 0, amount+1))
+		m.Restart()
+		subtract(t, m, amount)
+		putTen(t, m, "k")
+		stopAndDamage(t, m, "k/k9")
+		path, spent := filepath.Join(m.Disk.Dir, "meshkv.db"), binary.AppendUvarint(nil, amount)
+		if err := os.WriteFile(path, bytes.ReplaceAll(must(os.ReadFile(path)), spent, make([]byte, len(spent))), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		must(node.Salvage(t.Context(), m.Disk.Dir))
+		m.Start()
+		wantQuota(t, "after the salvage", m, 0)
+	})
+}
+
+// A stop is not clean if the last commit fails, because the disk may then lack a subtraction.
+func TestQuotaAfterFailedLastCommit(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		var failing atomic.Bool
+		m := c.Start(node.Config{Name: "m", Fsync: func(*os.File) error {
+			if failing.CompareAndSwap(true, false) {
+				time.Sleep(time.Second) // until the node is stopping
+				return syscall.EIO
+			}
+			return nil
+		}})
+		createBounded(t, []*nodetest.Machine{m})
+		nodetest.Settle(time.Second)
+		failing.Store(true)
+		subtract(t, m, 4)
+		_ = m.Node.Stop(t.Context()) // may report the failure
+		m.Start()
+		wantQuota(t, "after the restart", m, 0)
+	})
+}
+
+// The cluster forgets an incarnation during a long outage, and rejects its subtraction.
+func TestQuotaOfRetiredIncarnation(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		first := c.Start(retireQuickly(node.Config{Name: "first"}))
+		second := c.Start(retireQuickly(node.Config{Name: "second", Join: []string{"first:7950"}}))
+		m := c.Start(node.Config{Name: "m", Join: []string{"first:7950"}})
+		nodetest.AwaitReady(t, first, second, m)
+		counter := client.BoundedOf(open(t, first, "k"), "b")
+		must(counter.Create(t.Context(), 0, 10))
+		must(counter.Transfer(t.Context(), m.Name(), 10))
+		nodetest.AwaitConverged(t, "k", first, second, m)
+		c.Net.Isolate(m.Name())
+		nodetest.Settle(time.Minute)
+		subtract(t, m, 10)
+		m.Stop()
+		forceLeave(t, first, m.Name())
+		for range 3 {
+			for _, n := range []*nodetest.Machine{first, second} {
+				mustPut(t, open(t, n, "k"), "key", "v", nil)
+				nodetest.Settle(time.Second)
+				n.Restart()
+				nodetest.AwaitReady(t, first, second)
+			}
+		}
+		nodetest.Settle(time.Minute)
+		c.Net.Heal()
+		m.Start()
+		wantNoOverspending(t, m)
+		if keyspaceStatus(t, m, "k").Rejected == 0 {
+			t.Error("the cluster has not rejected the subtraction")
+		}
 	})
 }

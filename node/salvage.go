@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/damage"
 	"github.com/meshkv/meshkv/node/holdings"
+	"github.com/meshkv/meshkv/node/internal/incarnation"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/report"
@@ -68,7 +69,7 @@ func Salvage(ctx context.Context, dataDir string) (SalvageReport, error) {
 			}
 		}
 		r.Lost = loss.String()
-		return nil
+		return incarnation.ForgetCleanStop(dataDir)
 	})
 	if err != nil {
 		return SalvageReport{}, fmt.Errorf("%w: %w", ErrDataDir, err)
@@ -123,7 +124,7 @@ func (n *Node) salvageStore(ctx context.Context, cause error) error {
 				delete(st.Keyspaces, name)
 			}
 		}
-		return nil
+		return incarnation.ForgetCleanStop(dir)
 	})
 	if refusal != nil {
 		return refusal

@@ -18,10 +18,11 @@ func (n *Node) run(stop context.Context) {
 	netCtx, stopNet := context.WithCancel(context.Background())
 	writerCtx, stopWriter := context.WithCancel(context.Background())
 	var network, writers sync.WaitGroup
+	var writeErr error // read after writers.Wait
 	if n.writer != nil {
 		writers.Go(func() {
-			if err := n.writer.Run(writerCtx); err != nil {
-				n.end.cancel(fmt.Errorf("%w: %w", ErrDataDir, err))
+			if writeErr = n.writer.Run(writerCtx); writeErr != nil {
+				n.end.cancel(fmt.Errorf("%w: %w", ErrDataDir, writeErr))
 			}
 		})
 	}
@@ -52,6 +53,8 @@ func (n *Node) run(stop context.Context) {
 		if cause := context.Cause(stop); !errors.Is(cause, errStopped) {
 			err = cause
 			n.rescue(cause)
+		} else if writeErr != nil { // the node was already stopping, so the failure is not the cause
+			n.log.Warn("failed to store the latest writes while stopping; any that no peer has received are lost", "err", writeErr)
 		} else if err == nil {
 			n.incarnations.RecordCleanStop()
 		}
