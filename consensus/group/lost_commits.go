@@ -15,9 +15,9 @@ type checkedLog struct {
 func (l checkedLog) DeleteRange(from, to uint64) error {
 	g := l.g
 	first, err := l.FirstIndex()
-	// Raft also deletes the entries that a snapshot has replaced. It starts at the first one, which
-	// identifies such a call if the snapshots cannot be listed.
-	if newest := g.snapshots.newest(); err != nil || from <= newest || newest == 0 && from <= first {
+	// Raft also deletes the entries that a snapshot has replaced. Such a call starts at the first entry,
+	// which a snapshot includes. An overwrite can meet either condition. newest is 0 if the snapshots cannot be listed.
+	if newest := g.snapshots.newest(); err != nil || from <= first && (from <= newest || newest == 0) {
 		return l.asyncLog.DeleteRange(from, to)
 	}
 	applied := from <= g.applier.applied()
