@@ -233,6 +233,9 @@ func (c *Call) Scopes() []Scope {
 	case OpReadRemoved:
 		return []Scope{admin, whole}
 	}
+	if c.Op == OpWatch && c.Watch.Contents() { // the snapshot ignores the prefix
+		return []Scope{whole}
+	}
 	scope := operations[c.Op].Scope
 	switch scope {
 	case op.ScopePrefix:

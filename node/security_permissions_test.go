@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -52,6 +53,37 @@ func TestPermissionsAcrossNodes(t *testing.T) {
 		log, err := os.ReadFile(filepath.Join(server.Disk.Dir, "audit.log"))
 		if err != nil || !strings.Contains(string(log), `"call":"change access"`) || strings.Contains(string(log), access.Token[5:]) {
 			t.Errorf("the audit log: %s, %v", log, err)
+		}
+	})
+}
+
+// A prefixedKeyspace confines its watches to a prefix.
+type prefixedKeyspace struct {
+	client.Keyspace
+	prefix string
+}
+
+func (k prefixedKeyspace) Watch(ctx context.Context, prefix string, o *client.WatchOptions) (client.Watch, error) {
+	return k.Keyspace.Watch(ctx, k.prefix+prefix, o)
+}
+
+// The watch of client.Contents returns all keys, whatever its prefix.
+func TestContentsRequiresReadOnWholeKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		server := cluster.Start(node.Config{Name: "s1", Init: true})
+		mustPut(t, open(t, server, "ks"), "secret", "1", nil)
+		for read, want := range map[string]error{"ks/mine/": client.ErrDenied, "ks": nil} {
+			access, err := socketClient(t, server).ChangeAccess(t.Context(), "web", client.AccessChange{Read: []string{read}, Only: true, Token: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ks := client.NewKeyspace(server.Client(&client.DialOptions{AccessToken: access.Token}), "ks")
+			for changes, err := range client.Contents(t.Context(), prefixedKeyspace{ks, "mine/"}) {
+				if !errors.Is(err, want) {
+					t.Errorf("with read permission on %s: got %v and error %v, want error %v", read, changes, err, want)
+				}
+			}
 		}
 	})
 }
