@@ -74,14 +74,14 @@ func (d *disaster) restore(s saved, m *nodetest.Machine, wins string) {
 	}
 }
 
-// rejoin lets the survivor join m, and checks the keys of both.
-func (d *disaster) rejoin(m *nodetest.Machine, want string) {
+// rejoin lets the survivor join m, and checks the keys of both. peers are the other running members.
+func (d *disaster) rejoin(m *nodetest.Machine, want string, peers ...*nodetest.Machine) {
 	d.t.Helper()
 	d.seed.Store(new(m.Node.MeshAddr()))
 	if !d.survivor.Running() {
 		d.survivor.Start()
 	}
-	nodetest.AwaitReady(d.t, m, d.survivor)
+	nodetest.AwaitReady(d.t, append(peers, m, d.survivor)...)
 	nodetest.Settle(2 * time.Minute) // includes the removal of orphaned annotations
 	nodetest.AwaitConverged(d.t, "ks", m, d.survivor)
 	wantContents(d.t, m, want)
@@ -412,15 +412,187 @@ func TestOldNodeWithManyKeys(t *testing.T) {
 		each(d.survivor, increment)
 		each(d.survivor, func(i int) client.Change { return put(fmt.Sprint("k", i), "1") })
 		d.converge()
-		d.survivor.Stop()
+		d.cluster.Net.Isolate(d.survivor.Name())
 		each(d.lost, func(i int) client.Change { return del(fmt.Sprint("k", i)) })
 		s := save(t, d.lost)
+		each(d.survivor, increment)
+		d.survivor.Stop()
+		d.cluster.Net.Heal()
 		m := d.rebuild()
 		d.restore(s, m, "")
 		var want []string
 		for i := range keys / 2 {
-			want = append(want, fmt.Sprintf("c%04d=2", i))
+			want = append(want, fmt.Sprintf("c%04d=4", i))
 		}
 		d.rejoin(m, strings.Join(want, " "))
+	})
+}
+
+// A key whose expiry a client keeps extending has expired in the backup, but not at the old node.
+func TestOldNodeKeepsExtendedKeys(t *testing.T) {
+	for ttl, plain := range map[time.Duration]string{
+		30 * time.Second: "1", // ends before the restore
+		2 * time.Minute:  "1", // ends after the old node has joined
+		time.Hour:        "1|1",
+	} {
+		t.Run(ttl.String(), func(t *testing.T) {
+			runDisaster(t, func(t *testing.T, d *disaster) {
+				expireAll := func(ttl time.Duration) {
+					for _, key := range []string{"base", "counter", "map", "plain", "zero"} {
+						update(t, d.survivor, client.Change{Verb: client.VerbExpire, Key: key, TTL: ttl})
+					}
+				}
+				update(t, d.survivor, put("base", "10"), add(client.VerbCounterAdd, "counter", 3), element(client.VerbMapPut, "map", "a"), put("plain", "1"))
+				d.converge()
+				update(t, d.lost, add(client.VerbCounterReset, "counter", 0))
+				d.converge()
+				update(t, d.survivor, add(client.VerbIncrement, "base", 5), add(client.VerbCounterAdd, "counter", 5), add(client.VerbIncrement, "zero", 5))
+				expireAll(ttl)
+				d.converge()
+				s := save(t, d.lost)
+				expireAll(2 * time.Hour)
+				d.survivor.Stop()
+				m := d.rebuild()
+				d.restore(s, m, "")
+				d.rejoin(m, "base=15 base counter=5 counter map.a=v map plain="+plain+" zero=5 zero")
+			})
+		})
+	}
+}
+
+// A group claim covers every writer that has started since the cluster was formed, and would move their
+// restored dots to the later generation.
+func TestStandbyClusterKeepsLaterGeneration(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		time.Sleep(time.Minute)
+		m := d.cluster.Start(node.Config{Name: "standby", Authority: d.lost.Config.Authority})
+		nodetest.AwaitReady(t, m)
+		agent := d.cluster.Start(node.Config{Name: "agent", Join: []string{m.JoinAddr(false)}})
+		nodetest.AwaitReady(t, m, agent)
+		d.survivor.Stop()
+		time.Sleep(time.Minute)
+		d.survivor.Start()
+		nodetest.AwaitReady(t, d.lost, d.survivor)
+		update(t, d.survivor, put("a", "1"))
+		d.converge()
+		d.restore(save(t, d.lost), m, "")
+		if err := d.survivor.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
+			t.Fatal(err)
+		}
+		update(t, d.survivor, put("b", "1")) // has the dot that "a" had
+		d.survivor.Stop()
+		d.lost.Crash()
+		d.rejoin(m, "a=1 b=1", agent)
+	})
+}
+
+// Only the horizon of the backup says that the writes of a retired incarnation were deleted.
+func TestOldNodeRevivesNothingOfRetiredWriter(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		update(t, d.survivor, put("deleted", "1"))
+		d.converge()
+		// The horizon stays below the running incarnations, so they must be newer than the survivor's.
+		d.lost.Config.SealAfter, d.lost.Config.RetireAfter, d.lost.Config.ReapAfter = 5*time.Second, time.Millisecond, time.Minute
+		d.lost.Restart()
+		peer := d.cluster.Start(node.Config{
+			Name: "peer", Join: []string{d.lost.JoinAddr(false)}, SealAfter: 5 * time.Second, RetireAfter: time.Millisecond, ReapAfter: time.Minute,
+		})
+		nodetest.AwaitReady(t, d.lost, d.survivor, peer)
+		d.survivor.Stop()
+		update(t, d.lost, del("deleted"), put("k", "1"))
+		nodetest.Settle(5 * time.Minute)
+		s := save(t, d.lost)
+		peer.Crash()
+		m := d.rebuild()
+		d.restore(s, m, "")
+		d.rejoin(m, "k=1")
+	})
+}
+
+func TestOldNodeRevivesNothingInFrozenKeyspace(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		d.staleBackup()
+		if _, err := d.lost.Node.ChangeSettings(t.Context(), "ks", client.SettingsChange{Frozen: new(true)}); err != nil {
+			t.Fatal(err)
+		}
+		s := save(t, d.lost)
+		m := d.rebuild()
+		d.restore(s, m, "")
+		d.rejoin(m, staleWant)
+	})
+}
+
+func TestOldNodeKeepsAddsToCounterSavedAsZero(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		update(t, d.survivor, add(client.VerbCounterAdd, "counter", 5))
+		update(t, d.lost, add(client.VerbCounterAdd, "counter", -5))
+		d.converge()
+		s := save(t, d.lost)
+		update(t, d.survivor, add(client.VerbCounterAdd, "counter", 2))
+		d.survivor.Stop()
+		m := d.rebuild()
+		d.restore(s, m, "")
+		d.rejoin(m, "counter=2")
+	})
+}
+
+func TestOldNodeKeepsAddsToResetCounter(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		update(t, d.survivor, add(client.VerbCounterAdd, "counter", 5))
+		d.converge()
+		update(t, d.lost, add(client.VerbCounterReset, "counter", 0))
+		d.converge()
+		update(t, d.survivor, add(client.VerbCounterAdd, "counter", 1))
+		d.converge()
+		s := save(t, d.lost)
+		update(t, d.survivor, add(client.VerbCounterAdd, "counter", 2))
+		d.survivor.Stop()
+		m := d.rebuild()
+		d.restore(s, m, "")
+		d.rejoin(m, "counter=3")
+	})
+}
+
+// A restore into the cluster that the backup is from has no old nodes to warn of.
+func TestRestoreIntoEmptiedKeyspaceAtNodeWithoutReplica(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		all := cluster.Form(nodetest.Shape{Agents: 2})
+		update(t, all[0], put("a", "1"))
+		nodetest.AwaitConverged(t, "ks", all...)
+		if err := all[1].Node.LeaveKeyspace(t.Context(), "ks", false); err != nil {
+			t.Fatal(err)
+		}
+		s := save(t, all[0])
+		update(t, all[0], del("a"))
+		if _, messages, err := s.restore(all[1], backup.RestoreOptions{}, noHook); err != nil || messages != "" {
+			t.Fatalf("restore: %v\n%s", err, messages)
+		}
+		wantContents(t, all[0], "a=1")
+	})
+}
+
+// The writers of a backup have no cells in the new cluster. Retiring them would delete the cells that the backup omits.
+func TestYoungClusterRetiresNoWriterOfBackup(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		const retireAfter = 10 * time.Minute
+		session := put("session", "1")
+		session.TTL = retireAfter + 2*time.Minute
+		update(t, d.survivor, put("k", "1"), session)
+		d.converge()
+		time.Sleep(retireAfter)
+		s := save(t, d.lost)
+		update(t, d.survivor, client.Change{Verb: client.VerbPersist, Key: "session"})
+		d.survivor.Stop()
+		d.lost.Crash()
+		start := func(cfg node.Config) *nodetest.Machine {
+			cfg.SealAfter, cfg.ReapAfter, cfg.RetireAfter = 5*time.Second, time.Minute, retireAfter
+			return d.cluster.Start(cfg)
+		}
+		m := start(node.Config{Name: "new", Authority: d.lost.Config.Authority})
+		nodetest.AwaitReady(t, m)
+		d.restore(s, m, "")
+		agent := start(node.Config{Name: "agent", Join: []string{m.JoinAddr(false)}})
+		time.Sleep(retireAfter / 2)
+		d.rejoin(m, "k=1 session=1", agent)
 	})
 }

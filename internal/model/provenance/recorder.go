@@ -68,8 +68,10 @@ func (r *Recorder) Finish() string {
 func describeKey(cells []*crdt.Cell, isVisible func(*crdt.Resolution, *crdt.Cell) bool) (out Records) {
 	res := crdt.ResolveCells(cells)
 	visible := slices.DeleteFunc(slices.Clone(cells), func(c *crdt.Cell) bool { return !isVisible(res, c) })
+	// A write that the backup has not seen may extend the life of a key that expires, but only that of its original cells.
+	expires := slices.ContainsFunc(visible, func(c *crdt.Cell) bool { return res.KeyDeadline(c) != 0 })
 	for _, c := range cells {
-		if c.Ephemeral() { // also if it is hidden, because its owner may come back
+		if expires || c.Ephemeral() { // also if it is hidden, because its owner may come back
 			out.Omitted = append(out.Omitted, c.Dot)
 		}
 	}
@@ -81,12 +83,7 @@ func describeKey(cells []*crdt.Cell, isVisible func(*crdt.Resolution, *crdt.Cell
 	for _, c := range visible {
 		if len(saved) > 0 && saved[0] == c {
 			saved = saved[1:]
-			continue
-		}
-		// A replica that has missed the key's expiry cell would keep c beyond the deadline.
-		deadline := res.Deadline(c)
-		mayOutlive := deadline != 0 && (c.Expires == 0 || c.Expires > deadline)
-		if !c.Ephemeral() && !mayOutlive {
+		} else if !expires && !c.Ephemeral() {
 			out.Omitted = append(out.Omitted, c.Dot)
 		}
 	}
@@ -106,9 +103,6 @@ func replaceable(shown *crdt.Cell, visible []*crdt.Cell) []*crdt.Cell {
 	sameKind := slices.DeleteFunc(slices.Clone(visible), func(c *crdt.Cell) bool { return c.Kind != shown.Kind })
 	switch shown.Kind {
 	case crdt.KindRegister:
-		if shown.Expires != 0 { // a later write may extend its life, but not that of the restored value
-			return nil
-		}
 		return []*crdt.Cell{shown}
 	case crdt.KindSet:
 		return slices.Collect(crdt.Elements(slices.Values(sameKind)))

@@ -195,12 +195,18 @@ func (s *Sealer) step(ctx context.Context, now time.Time) error {
 // retirable returns the limit below which incarnations are old enough to be forgotten.
 //
 // It is 0 while a part of the cluster is unaccounted for. Two groups can seal independently, but
-// a group that raised its horizon would discard the old writes of the other.
+// a group that raised its horizon would discard the old writes of the other. It is also 0
+// while the cluster itself is younger than the limit. Any older incarnation is then from a
+// restored backup, and a surviving node may still return with its writes.
 func (s *Sealer) retirable(now time.Time) crdt.Inc {
 	if !s.cfg.Replicas.Status(holdings.Members).Verified {
 		return 0
 	}
-	return crdt.NewInc(max(now.Add(-s.cfg.RetireAfter).UnixMilli(), 0), 0)
+	limit := crdt.NewInc(max(now.Add(-s.cfg.RetireAfter).UnixMilli(), 0), 0)
+	if members := s.cfg.System.Members; members.Horizon() == 0 && members.OldestWriter() >= limit {
+		return 0
+	}
+	return limit
 }
 
 // holdersOf returns the members, including failed ones and this node, that may replicate

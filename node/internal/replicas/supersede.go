@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/model/provenance"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -25,8 +26,13 @@ func (s *Set) Supersede(ctx context.Context, c *client.Call) (lacking bool, err 
 	case page.Summary == nil, c.Key != provenance.Prepare && c.Key != provenance.Apply:
 		return false, fmt.Errorf("%w: operation %v needs a step and a summary", client.ErrBadRequest, c.Op)
 	}
-	// The backup says nothing about this cluster's own writers, however old they are.
-	page.Summary.Horizon = min(page.Summary.Horizon, s.founder())
+	// The clock must gain no writer that could be this cluster's own. A group claim would move its dots to a
+	// later generation, where they name other writes.
+	founder := s.founder()
+	if slices.ContainsFunc(page.Summary.Seen, func(sp crdt.Span) bool { return sp.Inc >= founder }) {
+		return false, nil
+	}
+	page.Summary.Horizon = min(page.Summary.Horizon, founder)
 	target := restoreTarget{s, holdings.ID{Name: c.Keyspace, Gen: page.Summary.Generation}}
 	if c.Key == provenance.Prepare {
 		return target.prepare(ctx, page.Summary)
