@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,6 +58,8 @@ func (a *app) caShowCommand() *cobra.Command {
 			)
 			if a.accessToken != "" {
 				certs, err = a.remoteCACerts(cmd.Context())
+			} else if socket, ok := strings.CutPrefix(a.addr, remote.UnixScheme); ok && dataDir == "" {
+				certs, err = localCACerts(filepath.Dir(socket)) // a node's socket is in its data directory
 			} else {
 				certs, err = localCACerts(cmp.Or(dataDir, a.dataDir))
 			}

@@ -65,6 +65,9 @@ func TestClientLifecycle(t *testing.T) {
 		if r := asWeb("ca", "show"); r.stdout != ca || !strings.Contains(ca, "BEGIN CERTIFICATE") {
 			t.Errorf("ca show: got %+v over TLS, and %q from the data directory", r, ca)
 		}
+		if got := bed.must("ca", "show", admin); got != ca {
+			t.Errorf("ca show: got %q at the socket, and %q from the data directory", got, ca)
+		}
 		pair := []byte(bed.must("cert", "web", admin))
 		if _, err := tls.X509KeyPair(pair, pair); err != nil {
 			t.Errorf("cert: %v", err)
