@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -76,18 +77,49 @@ func (f *portFinder) mapped(exits []exit) publishedPorts {
 	return mappedPorts(f.nat, exits)
 }
 
-// mappedPorts finds the published ports in a listing of the table nat.
+// mappedPorts finds the published ports in a listing of the table nat. podman maps a port
+// of the host to every address of the container, but only the first such rule takes effect.
 func mappedPorts(nat string, exits []exit) publishedPorts {
 	published := publishedPorts{}
 	for _, e := range exits {
 		published[e.addr] = nil
 	}
-	for _, match := range portMapping.FindAllStringSubmatch(nat, -1) {
-		if to, err := netip.ParseAddrPort(match[2]); err == nil {
+	matched := map[string]bool{}
+	for _, rule := range inPacketOrder(nat, "PREROUTING") {
+		match := portMapping.FindStringSubmatch(rule)
+		if match == nil {
+			continue
+		}
+		condition, _, _ := strings.Cut(rule, " -j ")
+		to, err := netip.ParseAddrPort(match[2])
+		if _, isExit := published[to.Addr()]; err == nil && isExit && !matched[condition] {
+			matched[condition] = true
 			published[to.Addr()] = append(published[to.Addr()], containernet.Port{Protocol: match[1], Number: to.Port()})
 		}
 	}
 	return published
+}
+
+// inPacketOrder returns the rules of a chain and of those to which it jumps, in the order in which a packet meets them.
+func inPacketOrder(listing, chain string) (rules []string) {
+	unvisited := map[string][]string{}
+	for line := range strings.Lines(listing) {
+		if rest, ok := strings.CutPrefix(strings.TrimSpace(line), "-A "); ok {
+			name, rule, _ := strings.Cut(rest, " ")
+			unvisited[name] = append(unvisited[name], rule)
+		}
+	}
+	var visit func(chain string)
+	visit = func(chain string) {
+		own := unvisited[chain]
+		delete(unvisited, chain)
+		for _, rule := range own {
+			rules = append(rules, rule)
+			visit(rule[strings.LastIndex(rule, " ")+1:]) // the target of a jump comes last
+		}
+	}
+	visit(chain)
+	return rules
 }
 
 // A portRange holds consecutive ports of one IP protocol.
