@@ -197,16 +197,19 @@ func (d *daemon) announce(ctx context.Context) error {
 	if e, _ := d.hosts.Get(hostPrefix + self.Name); err != nil || bytes.Equal(e.Value, value) {
 		return err
 	}
-	if err = d.redefineLost(ctx); err == nil {
+	if err = d.redefineLost(ctx, self); err == nil {
 		d.announced.Store(&value)
 		_, err = d.ks.Put(ctx, hostPrefix+self.Name, value, nil)
 	}
 	switch {
-	case temporary(err) || errors.Is(err, errDefinitionsPending):
+	case err == nil:
+		d.rejectionLogged = false
+	case temporary(err) || ctx.Err() != nil:
 	case errors.Is(err, client.ErrDenied):
 		d.stop(fmt.Errorf("announce the subnet: %w", err))
-	default: // a full disk or a frozen keyspace must not stop DNS
-		d.report(ctx, "announcement", err)
+	case !d.rejectionLogged: // a full disk or a frozen keyspace must not stop DNS
+		d.rejectionLogged = true // the text changes with the free space
+		d.Logger.Warn("the agent rejects the record of this host; retrying", "err", err)
 	}
 	return err
 }

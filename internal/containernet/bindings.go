@@ -24,13 +24,6 @@ func networkTask(network string) string { return "network " + network }
 
 // definitions returns the named networks that should exist, and whether they are known yet.
 func (d *daemon) definitions() (definitions []Definition, known bool) {
-	if definitions, known = d.storedDefinitions(); known {
-		definitions = append(definitions, d.lostDefinitions(definitions)...)
-	}
-	return definitions, known
-}
-
-func (d *daemon) storedDefinitions() (definitions []Definition, known bool) {
 	m := d.named.Load()
 	if m == nil || !wait.Closed(m.Synced()) {
 		return nil, false
@@ -40,7 +33,7 @@ func (d *daemon) storedDefinitions() (definitions []Definition, known bool) {
 
 // followDefinitions binds the named networks, until ctx is done.
 func (d *daemon) followDefinitions(ctx context.Context) {
-	changed := func() { wait.Notify(d.binding); wait.Notify(d.networks); wait.Notify(d.announcement) }
+	changed := func() { wait.Notify(d.binding); wait.Notify(d.networks) }
 	m := client.NewMap(d.ks, definitionPrefix, &client.MapOptions{OnChange: func(client.MapChange) { changed() }})
 	defer m.Close()
 	d.named.Store(m)
@@ -141,6 +134,11 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 	defer cancel()
 	definitions, known := d.definitions()
 	def, defined := findDefinition(definitions, s.Name)
+	if known && !defined {
+		if confirmed, err := d.confirmRemoval(ctx, self, s.Name); !confirmed {
+			return err
+		}
+	}
 	// The two sides of a partition may have chosen different ranges. The next binding takes that of the definition.
 	if known && (!defined || s.Internal && !def.Internal || def.Range != self.Named.Range) {
 		if err := inventory.checkFixedAddrs(s); err != nil && defined && def.Range != self.Named.Range {
@@ -169,8 +167,8 @@ func (d *daemon) syncNamed(ctx context.Context, self Host, s Segment, inventory 
 			// maintainIsolation wakes this task, or reports why it cannot.
 			return d.changeState(func(h *Host) error { h.Named.setReady(s.Name, false); return nil })
 		}
-		if slices.ContainsFunc(d.unannounced(self), func(b Binding) bool { return b.Name == s.Name && !b.Ready }) {
-			return nil // the announcement wakes this task; see lostDefinitions
+		if d.awaitsAnnouncement(self, s.Name) {
+			return nil // the announcement wakes this task; see lost_definitions.go
 		}
 		d.reconnectStranded(ctx, s, d.takeInventory(ctx)) // a prune may have continued since the last inventory
 		if err = d.Runtime.Create(ctx, self, s); err == nil {

@@ -99,6 +99,7 @@ type daemon struct {
 	agentAbsent          atomic.Bool            // see noteAbsences
 	announced            atomic.Pointer[[]byte] // the record that announce wrote last
 	signature, extension signature              // owned by announce
+	rejectionLogged      bool                   // owned by announce
 
 	named      atomic.Pointer[client.Map] // the definitions; nil until the agent answers
 	isolated   atomic.Pointer[[]Segment]  // the named networks whose rules the kernel has
@@ -221,7 +222,8 @@ func (d *daemon) followAgent(ctx context.Context) (err error) {
 		if d.wakeRouting(); c.Key != hostPrefix+name {
 			return
 		}
-		if wait.Notify(d.announcement); bindingsDiffer(c) {
+		wait.Notify(d.announcement)
+		if bindingsDiffer(c) {
 			wait.Notify(d.networks)
 		}
 		if last := d.announced.Load(); last == nil || c.Next == nil || !bytes.Equal(c.Next.Value, *last) {

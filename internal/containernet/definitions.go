@@ -237,14 +237,19 @@ func readNamed(ctx context.Context, c client.Cluster) (hosts []Host, definitions
 	if err != nil {
 		return nil, nil, err
 	}
+	definitions, err = listDefinitions(ctx, ks)
+	return hosts, definitions, err
+}
+
+func listDefinitions(ctx context.Context, ks client.Keyspace) ([]Definition, error) {
 	var entries []client.Entry
 	for e, err := range ks.List(ctx, definitionPrefix, nil) {
 		if err != nil {
-			return nil, nil, fmt.Errorf("list networks: %w", err)
+			return nil, fmt.Errorf("list networks: %w", err)
 		}
 		entries = append(entries, e)
 	}
-	return hosts, decodeDefinitions(slices.Values(entries)), nil
+	return decodeDefinitions(slices.Values(entries)), nil
 }
 
 // AwaitHosts waits briefly until the live hosts have created or removed a network, or report why

@@ -85,6 +85,8 @@ type ExamineOptions struct {
 	// ignores the remaining fields.
 	Local *State
 	Dir   string // state directory
+	// OwnAgent means that Cluster is known to run on this machine, so another name than that in Local shows a rename.
+	OwnAgent bool
 	// Refusal is as in [Options].
 	Refusal func(node string) string
 	// Running reports whether this host's daemon runs.
@@ -117,7 +119,7 @@ func Examine(ctx context.Context, o ExamineOptions) (Report, error) {
 			r.Problems = append(r.Problems, hostProblem(problem.NetDaemon, h.Name, h.Name+" reports: "+p, "see 'journalctl -u meshkv-net' on "+h.Name))
 		}
 	}
-	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Self }); i >= 0 && o.Local != nil && members[i].Name != o.Local.Host.Name {
+	if i := slices.IndexFunc(members, func(m client.Member) bool { return m.Self }); i >= 0 && o.Local != nil && o.OwnAgent && members[i].Name != o.Local.Host.Name {
 		r.Self = o.Local.Host.Name
 		r.Problems = append(r.Problems, renamed(r.Self, members[i].Name))
 		return r, nil

@@ -3,6 +3,7 @@ package containernet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
@@ -13,17 +14,10 @@ import (
 // same keyspace. A host creates a network only after it has announced the binding, so a stored
 // record without a binding that is ready must be older than the network.
 
-// unannounced returns the bindings that the stored record of self lacks. It returns none if
-// that record is unknown or missing, as it is after a force-leave.
-func (d *daemon) unannounced(self Host) []Binding {
-	d.rosterMu.Lock()
-	hosts := d.hosts
-	d.rosterMu.Unlock()
-	if hosts == nil {
-		return nil
-	}
-	e, _ := hosts.Get(hostPrefix + self.Name)
-	stored, ok := decodeHost(e)
+// unannounced returns the bindings of self that its stored record lacks. It returns none if
+// that record is missing, as it is after a force-leave.
+func unannounced(self Host, record client.Entry) []Binding {
+	stored, ok := decodeHost(record)
 	if !ok || stored.Subnet != self.Subnet {
 		return nil
 	}
@@ -31,6 +25,17 @@ func (d *daemon) unannounced(self Host) []Binding {
 		_, announced := stored.Named.find(b.Name)
 		return announced
 	})
+}
+
+// awaitsAnnouncement reports whether the host must not create the network yet.
+func (d *daemon) awaitsAnnouncement(self Host, network string) bool {
+	d.rosterMu.Lock()
+	defer d.rosterMu.Unlock()
+	if d.hosts == nil {
+		return false
+	}
+	record, _ := d.hosts.Get(hostPrefix + self.Name)
+	return slices.ContainsFunc(unannounced(self, record), func(b Binding) bool { return b.Name == network && !b.Ready })
 }
 
 // bindingsDiffer reports whether a change of a host's record affects its named networks.
@@ -45,27 +50,41 @@ func bindingsDiffer(c client.MapChange) bool {
 	return !slices.EqualFunc(bindings(c.Prev), bindings(c.Next), func(a, b Binding) bool { return a.Name == b.Name })
 }
 
-// lostDefinitions returns the definitions of the host's networks that a restore has lost, given the stored ones.
-func (d *daemon) lostDefinitions(stored []Definition) (lost []Definition) {
-	self := d.self()
-	for _, b := range d.unannounced(self) {
+// readDefinitions returns the stored definitions, and those of the networks of self that a restore has lost.
+// It asks the agent, because the daemon's two maps learn of a restore at different times. It reads the
+// record first, because announce writes that last.
+func (d *daemon) readDefinitions(ctx context.Context, self Host) (stored, lost []Definition, err error) {
+	record, err := d.ks.Get(ctx, hostPrefix+self.Name, nil)
+	if err != nil && (!errors.Is(err, client.ErrNotFound) || temporary(err)) {
+		return nil, nil, fmt.Errorf("read the record of this host: %w", err)
+	}
+	if stored, err = listDefinitions(ctx, d.ks); err != nil {
+		return nil, nil, err
+	}
+	for _, b := range unannounced(self, record) {
 		if _, defined := findDefinition(stored, b.Name); b.Ready && !defined {
 			lost = append(lost, Definition{Name: b.Name, Range: self.Named.Range, Internal: slices.Contains(self.Policy.Internal, b.Name)})
 		}
 	}
-	return lost
+	return stored, lost, nil
 }
 
-var errDefinitionsPending = errors.New("the definitions of the networks are not complete yet")
+// confirmRemoval reports whether a network that d.definitions lacks was removed, and not lost.
+func (d *daemon) confirmRemoval(ctx context.Context, self Host, network string) (bool, error) {
+	stored, lost, err := d.readDefinitions(ctx, self)
+	_, exists := findDefinition(append(stored, lost...), network)
+	return !exists && err == nil, err
+}
 
 // redefineLost writes the lost definitions again. Until it returns nil, the host must not replace its stored record.
-func (d *daemon) redefineLost(ctx context.Context) error {
-	stored, known := d.storedDefinitions()
-	lost := d.lostDefinitions(stored)
-	if len(lost) == 0 {
+func (d *daemon) redefineLost(ctx context.Context, self Host) error {
+	if len(self.Named.Networks) == 0 {
 		return nil
-	} else if !known {
-		return errDefinitionsPending
+	}
+	_, stale := d.hosts.Stale()
+	_, lost, err := d.readDefinitions(ctx, self)
+	if len(lost) > 0 && stale { // an outdated disk looks like a restore, and the peers may know of a removal
+		return fmt.Errorf("%w: the agent has not synced with its peers", client.ErrJoining)
 	}
 	for _, def := range lost {
 		if err := putDefinition(ctx, d.ks, def); err != nil {
@@ -73,5 +92,5 @@ func (d *daemon) redefineLost(ctx context.Context) error {
 		}
 		d.Logger.Info("defined a network again, which a restore had lost", "network", def.Name)
 	}
-	return errDefinitionsPending // until the watch has delivered them
+	return err
 }

@@ -2,9 +2,12 @@ package containernet
 
 import (
 	"bytes"
+	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
@@ -66,4 +69,108 @@ func TestUnannouncedNetworkStaysRemoved(t *testing.T) {
 		nodetest.Settle(time.Minute)
 		awaitNetworks(t, hosts)
 	})
+}
+
+// A laggingAgent delays each event of the watches on one prefix while lagging is set.
+type laggingAgent struct {
+	client.Cluster
+	prefix  string
+	lagging atomic.Bool
+}
+
+func (a *laggingAgent) Keyspace(ctx context.Context, name string) (client.Keyspace, error) {
+	ks, err := a.Cluster.Keyspace(ctx, name)
+	return laggingKeyspace{ks, a}, err
+}
+
+type laggingKeyspace struct {
+	client.Keyspace
+	agent *laggingAgent
+}
+
+func (k laggingKeyspace) Watch(ctx context.Context, prefix string, o *client.WatchOptions) (client.Watch, error) {
+	w, err := k.Keyspace.Watch(ctx, prefix, o)
+	if err != nil || prefix != k.agent.prefix {
+		return w, err
+	}
+	return laggingWatch{w, k.agent}, nil
+}
+
+type laggingWatch struct {
+	client.Watch
+	agent *laggingAgent
+}
+
+func (w laggingWatch) Next(ctx context.Context) (client.Event, error) {
+	ev, err := w.Watch.Next(ctx)
+	if w.agent.lagging.Load() {
+		time.Sleep(time.Second)
+	}
+	return ev, err
+}
+
+// A daemon that runs while its agent joins the restored cluster sees the records and the definitions change in either order.
+func TestRunningDaemonKeepsNewerNetworks(t *testing.T) {
+	for _, prefix := range []string{hostPrefix, definitionPrefix} {
+		t.Run(prefix, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+				server, h := hosts[0], hosts[1]
+				agent := &laggingAgent{Cluster: h.options.Cluster, prefix: prefix}
+				h.options.Cluster = agent
+				h.join()
+				awaitAgreement(t, h)
+				nodetest.Settle(time.Second)
+				var backup bytes.Buffer
+				_, err := server.Node.Backup(t.Context(), &backup, nil)
+				must(t, err)
+				must(t, h.create("shop"))
+				awaitNetworks(t, hosts[1:], "shop")
+				nodetest.Settle(time.Second)
+
+				h.Stop()
+				h.Disk.Wipe()
+				must(t, server.Node.RemoveKeyspace(t.Context(), HostsKeyspace))
+				_, err = server.Node.Restore(t.Context(), &backup, &node.RestoreOptions{Keyspaces: []string{HostsKeyspace}})
+				must(t, err)
+				agent.lagging.Store(true)
+				h.Start()
+				nodetest.Settle(time.Minute)
+				agent.lagging.Store(false)
+				nodetest.Settle(time.Minute)
+				awaitNetworks(t, hosts[1:], "shop")
+			})
+		})
+	}
+}
+
+// An agent with an outdated disk has the same data as one after a restore, until it has reached its peers.
+func TestOutdatedAgentRevivesNoNetwork(t *testing.T) {
+	for name, cutOff := range map[string]time.Duration{"connected": 0, "cut off": time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+				hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+				a, b := hosts[0], hosts[1]
+				a.join()
+				b.join()
+				awaitAgreement(t, a, b)
+				nodetest.Settle(10 * time.Second)
+				snapshot := b.Disk.Snapshot()
+				must(t, a.create("shop"))
+				awaitNetworks(t, hosts, "shop")
+				nodetest.Settle(time.Second)
+				b.powerOff()
+				b.Disk.RollBack(snapshot)
+				must(t, a.removeNetwork("shop"))
+				if cutOff > 0 {
+					c.Net.Isolate(b.Name())
+				}
+				b.run()
+				nodetest.Settle(cutOff)
+				c.Net.Heal()
+				nodetest.Settle(time.Minute)
+				awaitNetworks(t, hosts)
+			})
+		})
+	}
 }

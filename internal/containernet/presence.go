@@ -29,6 +29,13 @@ func (d *daemon) holdPresence(ctx context.Context) {
 	for ctx.Err() == nil {
 		limited, cancel := context.WithTimeout(ctx, callTimeout)
 		hold, err := d.Hold(limited, entry)
+		if errors.Is(err, client.ErrBadRequest) {
+			// An agent without a replica cannot hold the key. With a permanent key, the daemon is never reported as stopped.
+			if _, err = d.ks.Put(limited, entry.Key, nil, nil); err == nil {
+				cancel()
+				return
+			}
+		}
 		cancel()
 		if err == nil {
 			select {

@@ -73,6 +73,8 @@ func (a *app) examineNet(ctx context.Context, c remote.Node, dir string) (r cont
 		}
 		if c != nil {
 			o.Cluster, o.Agent, o.Catalog = c, c, netCatalog(c)
+			local := strings.HasPrefix(a.addr, remote.UnixScheme) || strings.HasSuffix(a.addr, strings.TrimPrefix(defaultAPIAddr, "http://"))
+			o.OwnAgent = a.useLocalNode || local && !strings.Contains(a.addr, ",")
 		}
 		r, err = containernet.Examine(ctx, o)
 		return err
