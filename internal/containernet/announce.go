@@ -207,9 +207,12 @@ func (d *daemon) announce(ctx context.Context) error {
 	case temporary(err) || ctx.Err() != nil:
 	case errors.Is(err, client.ErrDenied):
 		d.stop(fmt.Errorf("announce the subnet: %w", err))
-	case !d.rejectionLogged: // a full disk or a frozen keyspace must not stop DNS
-		d.rejectionLogged = true // the text changes with the free space
-		d.Logger.Warn("the agent rejects the record of this host; retrying", "err", err)
+	default: // a full disk or a frozen keyspace must not stop DNS
+		wait.Notify(d.writeRejected)
+		if !d.rejectionLogged { // the text changes with the free space
+			d.rejectionLogged = true
+			d.Logger.Warn("the agent rejects the record of this host; retrying", "err", err)
+		}
 	}
 	return err
 }

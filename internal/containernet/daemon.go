@@ -91,6 +91,8 @@ type daemon struct {
 	binding, isolation, networks, containerRoutes chan struct{}
 	// kernelEvents wakes followKernel, which has maintainIsolation and maintainKernel check everything.
 	kernelEvents, repairRules, repairTunnel chan struct{}
+	// writeRejected makes holdPresence release its key, because the record cannot report that problem.
+	writeRejected chan struct{}
 	// create passes requests to create the runtime's network to the goroutine that owns
 	// the kernel, which replies on the given channel.
 	create chan chan error
@@ -150,7 +152,7 @@ func Run(ctx context.Context, o Options) error {
 	d := &daemon{Options: o, problems: map[string]error{}, reconnectFailed: map[string]bool{}, unknownLogged: map[StoppedContainer]bool{}, create: make(chan chan error)}
 	for _, wake := range []*chan struct{}{
 		&d.routes, &d.peers, &d.announcement, &d.allocation, &d.saving, &d.binding, &d.isolation, &d.networks, &d.containerRoutes,
-		&d.kernelEvents, &d.repairRules, &d.repairTunnel,
+		&d.kernelEvents, &d.repairRules, &d.repairTunnel, &d.writeRejected,
 	} {
 		*wake = make(chan struct{}, 1)
 	}

@@ -41,6 +41,7 @@ func (d *daemon) holdPresence(ctx context.Context) {
 			select {
 			case <-hold.Done():
 				err = hold.Err()
+			case <-d.writeRejected:
 			case <-ctx.Done():
 			}
 			_ = hold.Close() // otherwise the agent removes the key when the connection closes

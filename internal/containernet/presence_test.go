@@ -40,7 +40,14 @@ func (k fillableKeyspace) Put(ctx context.Context, key string, value []byte, o *
 
 func (h *testHost) useFillableDisk() *fillableDisk {
 	disk := &fillableDisk{Cluster: h.options.Cluster}
+	hold := h.options.Hold
 	h.options.Cluster = disk
+	h.options.Hold = func(ctx context.Context, e client.HoldEntry) (client.Hold, error) {
+		if disk.full.Load() {
+			return nil, client.ErrFull
+		}
+		return hold(ctx, e)
+	}
 	return disk
 }
 
@@ -70,8 +77,16 @@ func TestDaemonOutlastsFullDisk(t *testing.T) {
 		if n := warnings.Load(); n != 1 {
 			t.Errorf("got %d warnings, want 1", n)
 		}
+		expectProblems := func(want int) {
+			t.Helper()
+			if r, err := Examine(t.Context(), ExamineOptions{Cluster: a.Node}); err != nil || len(r.Problems) != want {
+				t.Errorf("got the problems %+v (%v), want %d", r.Problems, err, want)
+			}
+		}
+		expectProblems(1)
 		disk.full.Store(false)
 		awaitNetworks(t, hosts, "shop")
+		expectProblems(0)
 	})
 }
 

@@ -6,12 +6,14 @@ import (
 	"testing"
 )
 
+// The listing also has the port of another container.
 func TestOnlyTheFirstMappingOfAPortCounts(t *testing.T) {
 	const nat = `-A PREROUTING -m addrtype --dst-type LOCAL -j HOSTPORTS
 -A A -p udp -m udp --dport 9000 -j DNAT --to-destination 10.48.0.2:5000
 -A A -p tcp -m tcp --dport 9000 -j DNAT --to-destination 10.48.0.2:80
 -A B -p udp -m udp --dport 9000 -j DNAT --to-destination 10.48.0.66:5000
--A HOSTPORTS -p udp -m udp --dport 9000 -j B
+-A B -p udp -m udp --dport 9001 -j DNAT --to-destination 10.48.0.67:5000
+-A HOSTPORTS -p udp -m multiport --dports 9000,9001 -j B
 -A HOSTPORTS -p udp -m udp --dport 9000 -j A
 -A HOSTPORTS -p tcp -m tcp --dport 9000 -j A
 `
