@@ -96,4 +96,6 @@ func TestGuide(t *testing.T) {
 	g.console("activeTargets")
 	g.console("$ cat upstream.conf")
 	g.expect("cat reloaded", "-s reload locked")
+	g.expect("exec >/dev/null; "+g.block("maintenance web on"), "")
+	g.expect("cat upstream.conf", "server 127.0.0.1:65535 down;")
 }
