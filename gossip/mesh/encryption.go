@@ -263,8 +263,17 @@ func (t *transport) dialTLS(ctx context.Context, addr string, to target) (net.Co
 		}
 	}
 	c.Close()
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, errHandshakeHung{err}
+	}
 	return nil, fmt.Errorf("%w: %w", errPeerAuth, trust.Refusal(err))
 }
+
+// An errHandshakeHung is an errPeerAuth whose text does not point to the certificates.
+type errHandshakeHung struct{ cause error }
+
+func (errHandshakeHung) Error() string     { return "the peer accepted the connection, but did not answer" }
+func (e errHandshakeHung) Unwrap() []error { return []error{errPeerAuth, e.cause} }
 
 // errPeerAuth means that the peer did not prove that it is a node of this cluster.
 var errPeerAuth = errors.New("peer authentication failed")

@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
+	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -109,6 +110,12 @@ func OpenRestore(in bulk.Input, o RestoreOptions) (_ *Restore, err error) {
 // Close closes the backup file.
 func (r *Restore) Close() { r.input.Close() }
 
+func isCompressed(input io.ReaderAt) bool {
+	start := make([]byte, 8)
+	n, _ := input.ReadAt(start, 0) // the file may be shorter
+	return textfile.IsCompressed(start[:n])
+}
+
 // verify is like [Read], but its errors name the input and tell the user what to do.
 func verify(input io.ReaderAt, name string) (*File, error) {
 	f, err := Read(input)
@@ -118,6 +125,8 @@ func verify(input io.ReaderAt, name string) (*File, error) {
 		return nil, fmt.Errorf("%s is empty, and nothing was changed; pass a file that 'meshkv backup' has written (kubectl exec and docker exec forward stdin only with -i)", name)
 	case errors.As(err, &corrupt):
 		return nil, fmt.Errorf("%s is corrupt, and nothing was changed: %s; use another copy, or an earlier backup", name, display.Printable(corrupt.Error()))
+	case errors.Is(err, ErrFormat) && isCompressed(input):
+		return nil, fmt.Errorf("%s: %w, but a compressed file; if it holds a backup, decompress it first, or pipe it in, as in: zcat FILE | meshkv restore -", name, err)
 	case errors.Is(err, ErrFormat):
 		return nil, fmt.Errorf("%s: %w; use 'meshkv import' for exports and files from other tools", name, err)
 	case err != nil:

@@ -165,7 +165,7 @@ func (r *registry) updateCheck(allow Authorizer, checkID string, status client.C
 		return err
 	}
 	if c.def.TTL == 0 {
-		return invalid("check %q has no TTL: the node runs it and determines its status", checkID)
+		return invalid("check %q has no TTL: the node runs it and determines its status; to take the instance out of service, use maintenance mode", checkID)
 	}
 	r.restartTTL(c)
 	c.latest.record(time.Now(), status, output)

@@ -213,6 +213,9 @@ func longerPath(method, path string) string {
 }
 
 func errPath(path string) error {
+	if strings.HasPrefix(path, "kv/") { // Consul lists keys under this path
+		return fmt.Errorf("%w: the path must be /v1/%s, percent-encoded; GET /v1/keys/KEYSPACE lists keys, and Consul's API has its own port", client.ErrBadRequest, path)
+	}
 	return fmt.Errorf("%w: the path must be /v1/%s, percent-encoded", client.ErrBadRequest, path)
 }
 

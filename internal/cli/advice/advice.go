@@ -195,7 +195,7 @@ var listings = map[string]string{
 	"voters":           "only strong keyspaces and servers have voters; " + listKeyspaces + ", and " + listMembers,
 	"keyspace restore": "'meshkv keyspace ls --removed' lists the removed keyspaces",
 	"token":            "'meshkv token' lists the clients",
-	"service":          "'meshkv service ls --local' lists the target node's instances and their IDs",
+	"service":          "'meshkv service ls --local' lists the target node's instances and their IDs; to change an instance of another node, run the command there",
 	"service ls":       "'meshkv service ls' without a name or a filter lists the services",
 	"locks":            "'meshkv locks ls' lists the locks that are held",
 	"pool":             "'meshkv pool KS/POOL define FIRST LAST' creates a pool",

@@ -423,6 +423,13 @@ func TestRestoreOfMissingKeysNamesIncompleteMap(t *testing.T) {
 	})
 }
 
+func TestRestoreRecognizesCompressedFile(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.expect("restore "+writeFile(t, "\x1f\x8b\x08 and the rest of a gzip file"), codeError, "a compressed file.*zcat FILE")
+	})
+}
+
 func TestAdviceOnIncompleteSetKeepsNewerElements(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()+"/backup"

@@ -62,6 +62,8 @@ func runShell(ctx context.Context, line, dir string, timeout time.Duration, adju
 		err = fmt.Errorf("killed after %s", timeout)
 	case err != nil || code == 0:
 		return err
+	case code == 127: // the shell's "command not found"
+		err = fmt.Errorf("exit code %d (install the command on this host, or correct its name in the flags of 'meshkv files sync')", code)
 	default:
 		err = fmt.Errorf("exit code %d", code)
 	}

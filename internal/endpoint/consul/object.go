@@ -20,7 +20,7 @@ func decodeJSON(text []byte, v any) error {
 	}
 	err := json.Unmarshal(text, v)
 	if syntax := new(json.SyntaxError); errors.As(err, &syntax) {
-		return fmt.Errorf("line %d: %w", 1+bytes.Count(text[:syntax.Offset], []byte("\n")), err)
+		return fmt.Errorf("line %d: %w; JSON allows no comments, trailing commas or single quotes", 1+bytes.Count(text[:syntax.Offset], []byte("\n")), err)
 	}
 	return explainTypeError(err)
 }

@@ -39,7 +39,7 @@ func OpenText(file io.ReaderAt) (*io.SectionReader, error) {
 		return io.NewSectionReader(bytes.NewReader(text), 0, int64(len(text))), err
 	case isConsulSnapshot(from(0), has("\x1f\x8b")):
 		return nil, errors.New(`the file is a Consul snapshot, which meshkv cannot read; import the output of "consul kv export" instead`)
-	case has("\x1f\x8b"), has("\x28\xb5\x2f\xfd"), has("\xfd7zXZ"):
+	case textfile.IsCompressed(buf[:n]):
 		return nil, errors.New("the file is compressed; decompress it first, or pipe it in, as in: zcat FILE | meshkv import KEYSPACE -")
 	case has("PK\x03\x04"), has("\xd0\xcf\x11\xe0"):
 		return nil, errors.New(`the file is a spreadsheet or a ZIP archive; save the sheet as "CSV UTF-8", or unpack the archive`)
