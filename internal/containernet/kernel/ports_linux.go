@@ -20,6 +20,9 @@ type publishedPorts map[netip.Addr][]containernet.Port
 // portMapping matches the protocol and the destination in a rule of the CNI plugin portmap.
 var portMapping = regexp.MustCompile(`-p (\w+) .*-j DNAT --to-destination (\S+)`)
 
+// maxJumps limits how deeply nested a chain with published ports may be. The engines need three jumps at most.
+const maxJumps = 4
+
 // A portFinder finds the published ports during one pass over the containers.
 type portFinder struct {
 	nat string // the listing of that table; empty until it is needed
@@ -85,7 +88,7 @@ func mappedPorts(nat string, exits []exit) publishedPorts {
 		published[e.addr] = nil
 	}
 	matched := map[string]bool{}
-	for _, rule := range inPacketOrder(nat, "PREROUTING") {
+	for _, rule := range reachableMappings(nat) {
 		match := portMapping.FindStringSubmatch(rule)
 		if match == nil {
 			continue
@@ -100,26 +103,41 @@ func mappedPorts(nat string, exits []exit) publishedPorts {
 	return published
 }
 
-// inPacketOrder returns the rules of a chain and of those to which it jumps, in the order in which a packet meets them.
-func inPacketOrder(listing, chain string) (rules []string) {
-	unvisited := map[string][]string{}
-	for line := range strings.Lines(listing) {
+// reachableMappings returns the DNAT rules that a packet from outside can reach, in the order in which it meets them.
+func reachableMappings(nat string) (rules []string) {
+	chains := map[string][]string{}
+	for line := range strings.Lines(nat) {
 		if rest, ok := strings.CutPrefix(strings.TrimSpace(line), "-A "); ok {
 			name, rule, _ := strings.Cut(rest, " ")
-			unvisited[name] = append(unvisited[name], rule)
+			chains[name] = append(chains[name], rule)
 		}
 	}
-	var visit func(chain string)
-	visit = func(chain string) {
-		own := unvisited[chain]
-		delete(unvisited, chain)
-		for _, rule := range own {
-			rules = append(rules, rule)
-			visit(rule[strings.LastIndex(rule, " ")+1:]) // the target of a jump comes last
+	var visit func(chain string, jumps []string)
+	visit = func(chain string, jumps []string) {
+		for _, rule := range chains[chain] {
+			if target := option(rule, "-j"); target != "DNAT" && len(jumps) < maxJumps {
+				visit(target, append(jumps, rule))
+			} else if target == "DNAT" && !slices.ContainsFunc(jumps, func(jump string) bool { return excludes(jump, rule) }) {
+				rules = append(rules, rule)
+			}
 		}
 	}
-	visit(chain)
+	visit("PREROUTING", nil)
 	return rules
+}
+
+// excludes reports whether a jump is for another protocol or port than a rule in its target. The
+// containers of a podman network share one chain, and each of their ports has a jump to it.
+func excludes(jump, rule string) bool {
+	protocol, ports := option(jump, "-p"), cmp.Or(option(jump, "--dport"), option(jump, "--dports"))
+	return protocol != "" && protocol != option(rule, "-p") || ports != "" && !slices.Contains(strings.Split(ports, ","), option(rule, "--dport"))
+}
+
+// option returns the value of an option in a rule, or "".
+func option(rule, name string) string {
+	_, rest, _ := strings.Cut(" "+rule, " "+name+" ")
+	value, _, _ := strings.Cut(rest, " ")
+	return value
 }
 
 // A portRange holds consecutive ports of one IP protocol.
