@@ -17,7 +17,8 @@ func (l checkedLog) DeleteRange(from, to uint64) error {
 	first, err := l.FirstIndex()
 	// Raft also deletes the entries that a snapshot has replaced. Such a call starts at the first entry,
 	// which a snapshot includes. An overwrite can meet either condition. newest is 0 if the snapshots cannot be listed.
-	if newest := g.snapshots.newest(); err != nil || from <= first && (from <= newest || newest == 0) {
+	// first is 0 if a leader's snapshot has just emptied the log.
+	if newest := g.snapshots.newest(); err != nil || first == 0 || from <= first && (from <= newest || newest == 0) {
 		return l.asyncLog.DeleteRange(from, to)
 	}
 	applied := from <= g.applier.applied()
