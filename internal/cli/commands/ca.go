@@ -18,6 +18,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/agent"
 	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -58,8 +59,8 @@ func (a *app) caShowCommand() *cobra.Command {
 			)
 			if a.accessToken != "" {
 				certs, err = a.remoteCACerts(cmd.Context())
-			} else if socket, ok := strings.CutPrefix(a.addr, remote.UnixScheme); ok && dataDir == "" {
-				certs, err = localCACerts(filepath.Dir(socket)) // a node's socket is in its data directory
+			} else if socket, ok := strings.CutPrefix(a.addr, remote.UnixScheme); ok && dataDir == "" && agent.HasNode(filepath.Dir(socket)) {
+				certs, err = localCACerts(filepath.Dir(socket))
 			} else {
 				certs, err = localCACerts(cmp.Or(dataDir, a.dataDir))
 			}
