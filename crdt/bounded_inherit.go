@@ -27,14 +27,14 @@ func (b *bounded) overdraft() (total uint64) {
 	return total
 }
 
-// inheritable returns how much heir may take over from the incarnation from, which is one of ended.
-func (b *bounded) inheritable(from, heir Inc, ended []Inc) uint64 {
+// inheritable returns how much successor may take over from the incarnation from, which is one of ended.
+func (b *bounded) inheritable(from, successor Inc, ended []Inc) uint64 {
 	n := b.quota(from)
 	if n == 0 {
 		return 0
 	}
 	for inc, w := range b.rows {
-		if w.claims(from) && inc != heir && !slices.Contains(ended, inc) {
+		if w.claims(from) && inc != successor && !slices.Contains(ended, inc) {
 			return 0 // that claimant may have inherited the quota, and be spending it in a partition
 		}
 	}
@@ -42,11 +42,11 @@ func (b *bounded) inheritable(from, heir Inc, ended []Inc) uint64 {
 	return n - min(n, b.overdraft())
 }
 
-// BoundedInheritable reports whether heir could take over any quota from the ended incarnations,
+// BoundedInheritable reports whether successor could take over any quota from the ended incarnations,
 // in the bounded counter made of cells.
-func BoundedInheritable(cells iter.Seq[*Cell], heir Inc, ended []Inc) bool {
+func BoundedInheritable(cells iter.Seq[*Cell], successor Inc, ended []Inc) bool {
 	b := boundedOf(cells)
-	return slices.ContainsFunc(ended, func(from Inc) bool { return b.inheritable(from, heir, ended) > 0 })
+	return slices.ContainsFunc(ended, func(from Inc) bool { return b.inheritable(from, successor, ended) > 0 })
 }
 
 // BoundedClaim announces that this incarnation is going to call BoundedInherit. The claim keeps

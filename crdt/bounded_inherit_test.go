@@ -15,7 +15,7 @@ func inherit(t *testing.T, r *Replica, ended ...Inc) uint64 {
 	return mustBounded(t, r).Rights[r.inc]
 }
 
-func TestBoundedClaimExcludesOtherHeirs(t *testing.T) {
+func TestBoundedClaimExcludesOtherSuccessors(t *testing.T) {
 	dead, first, second := newReplica(1), newReplica(2), newReplica(3)
 	create := change(t, dead, 1, func(d *Draft) error { return d.BoundedCreate("k", 0, 10) })
 	first.Apply(create)
@@ -33,30 +33,30 @@ func TestBoundedClaimExcludesOtherHeirs(t *testing.T) {
 
 // A claim covers one creation of the counter.
 func TestBoundedInheritNeedsClaim(t *testing.T) {
-	dead, heir := newReplica(1), newReplica(2)
+	dead, successor := newReplica(1), newReplica(2)
 	create := func(d *Draft) error { return d.BoundedCreate("k", 0, 10) }
-	heir.Apply(change(t, dead, 1, create))
-	change(t, heir, 2, func(d *Draft) error { return d.BoundedClaim("k", []Inc{1}) })
-	heir.Apply(change(t, dead, 3, func(d *Draft) error { return d.Delete("k") }))
-	heir.Apply(change(t, dead, 4, create))
-	d := heir.Draft(5, allVisible)
+	successor.Apply(change(t, dead, 1, create))
+	change(t, successor, 2, func(d *Draft) error { return d.BoundedClaim("k", []Inc{1}) })
+	successor.Apply(change(t, dead, 3, func(d *Draft) error { return d.Delete("k") }))
+	successor.Apply(change(t, dead, 4, create))
+	d := successor.Draft(5, allVisible)
 	if err := d.BoundedInherit("k", []Inc{1}); err != nil {
 		t.Fatal(err)
 	}
-	heir.Commit(d)
-	if got := mustBounded(t, heir).Rights[2]; got != 0 {
+	successor.Commit(d)
+	if got := mustBounded(t, successor).Rights[2]; got != 0 {
 		t.Errorf("got a quota of %d, want 0", got)
 	}
 }
 
 func TestBoundedInheritDeductsLostTransfer(t *testing.T) {
-	dead, recipient, heir := newReplica(1), newReplica(2), newReplica(3)
+	dead, recipient, successor := newReplica(1), newReplica(2), newReplica(3)
 	create := change(t, dead, 1, func(d *Draft) error { return d.BoundedCreate("k", 0, 10) })
 	recipient.Apply(create)
-	heir.Apply(create)
+	successor.Apply(create)
 	recipient.Apply(change(t, dead, 2, func(d *Draft) error { return d.BoundedTransfer("k", 2, 4) }))
-	heir.Apply(change(t, recipient, 3, func(d *Draft) error { return d.BoundedAdd("k", -4) }))
-	if got := inherit(t, heir, 1); got != 6 {
+	successor.Apply(change(t, recipient, 3, func(d *Draft) error { return d.BoundedAdd("k", -4) }))
+	if got := inherit(t, successor, 1); got != 6 {
 		t.Errorf("got a quota of %d, want 6", got)
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 )
 
-// A peer confirms a claim only once it has the claim, and has no write that the heir lacks.
+// A peer confirms a claim only once it has the claim, and has no write that the successor lacks.
 func TestQuotaSuccessorConfirms(t *testing.T) {
 	const dead = crdt.Inc(7 << 22)
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
-		heir := QuotaSuccessor{p.a}
+		successor := QuotaSuccessor{p.a}
 		// deliver gives k a cell of the dead incarnation, as an interrupted anti-entropy round would.
 		deliver := func(k *Keyspace) {
 			k.drive(p.now, func() {
@@ -27,14 +27,14 @@ func TestQuotaSuccessorConfirms(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := heir.Confirms(ack, claims); (err == nil) != want {
+			if err := successor.Confirms(ack, claims); (err == nil) != want {
 				t.Errorf("%s: got %v, want confirmed = %v", when, err, want)
 			}
 		}
 		if _, err := client.BoundedOf(p.a, "seats").Create(t.Context(), 0, 10); err != nil {
 			t.Fatal(err)
 		}
-		claims := heir.Claim(p.now)
+		claims := successor.Claim(p.now)
 		check("before the peer has the claims", claims, false)
 		p.run(time.Second)
 		check("in sync", claims, true)
@@ -42,19 +42,19 @@ func TestQuotaSuccessorConfirms(t *testing.T) {
 		if _, err := client.BoundedOf(p.b, "seats").Add(t.Context(), 1); err != nil {
 			t.Fatal(err)
 		}
-		check("before the heir has the peer's write", claims, false)
+		check("before the successor has the peer's write", claims, false)
 		p.run(time.Second)
 		check("in sync again", claims, true)
 
 		ack, _ := p.b.HandoffAck(t.Context())
-		if heir.Confirms(ack[:len(ack)-1], claims) == nil {
+		if successor.Confirms(ack[:len(ack)-1], claims) == nil {
 			t.Error("an acknowledgement of version 0.5 confirms the claims")
 		}
 
 		deliver(p.b)
 		check("while only the peer has a provisional cell", claims, false)
 		deliver(p.a)
-		check("once the heir has the provisional cell", claims, true)
+		check("once the successor has the provisional cell", claims, true)
 	})
 }
 

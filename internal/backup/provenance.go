@@ -65,16 +65,16 @@ func (k *keyspaceRestore) prepareToSupersede(ctx context.Context, c *bulk.Conn) 
 		return nil
 	}
 	last, err := provenance.Decode(k.part.lastProvenance)
-	lacking := false
+	needed := false
 	if err == nil && last.Summary != nil {
 		outline := provenance.Records{Summary: last.Summary.Outline()}
-		lacking, err = reply.Document[bool](k.supersedeCall(ctx, c, provenance.Prepare, outline.Append(nil)))
+		needed, err = reply.Document[bool](k.supersedeCall(ctx, c, provenance.Prepare, outline.Append(nil)))
 	}
 	// A keyspace that has keys is normally the original, so a failure to find out is not worth a warning.
 	if err != nil && (k.report.State != StateOccupied || errors.Is(err, client.ErrConflict)) {
 		k.warnOfOldNodes(c, err.Error())
 	}
-	if err != nil || !lacking {
+	if err != nil || !needed {
 		return nil
 	}
 	return last.Summary

@@ -91,7 +91,7 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 			return err
 		}
 	}
-	lacking := k.prepareToSupersede(ctx, c)
+	needed := k.prepareToSupersede(ctx, c)
 	pools, err := k.part.Keyspace.Apply(ctx, k.target, describe.ApplyOptions{
 		Settings: k.settingsPolicy(),
 		// After an interruption, the keyspace has keys, and WinsMissing would keep its lack of settings.
@@ -100,7 +100,7 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		Join:          true,
 		Pools:         k.part.Pools(),
 		KeepTokens:    !k.opts.NoEpoch,
-		WriteKeys:     func() error { return k.restoreKeys(ctx, lacking) },
+		WriteKeys:     func() error { return k.restoreKeys(ctx, needed) },
 		DryRun:        k.opts.DryRun,
 	})
 	k.report.Pools, k.report.Blocks, k.report.BlocksInUse = pools.Pools, pools.Blocks, pools.InUse

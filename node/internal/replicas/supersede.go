@@ -14,8 +14,8 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// Supersede executes client.OpSupersede. lacking is the result of provenance.Prepare.
-func (s *Set) Supersede(ctx context.Context, c *client.Call) (lacking bool, err error) {
+// Supersede executes client.OpSupersede. needed is the result of provenance.Prepare.
+func (s *Set) Supersede(ctx context.Context, c *client.Call) (needed bool, err error) {
 	if err := system.CheckUserName(c.Keyspace); err != nil {
 		return false, err
 	}
