@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 )
 
@@ -106,10 +107,58 @@ func (r *faultRun) rotateToken(s operator.Step) (skipped string) {
 	r.endLastingFault()
 	expect(first, nil)
 	expect(second, client.ErrDenied)
+	if s.Has(operator.FullDisk) {
+		r.awaitRecovery()
+		at.disk().SetFree(0)
+		res := r.run(at, "token", name, "--only", "--read", mainSpace)
+		at.diskFreed.Store(time.Now().UnixNano())
+		at.disk().SetFree(nodetest.DiskSize)
+		r.extendFaults(0)
+		if res.code == codeOK {
+			r.failf(operator.Incomplete, "%s reports that it has changed a permission on a full disk", at)
+		}
+		expect(first, nil) // the failed command must have no effect
+	}
+	if s.Has(operator.Lagging) && r.contact(at) != nil {
+		r.awaitRecovery()
+		outdated := r.contact(at)
+		f := r.inject(operator.Step{Procedure: operator.Fault, Kind: "cut"}, []*managedNode{outdated}, false)
+		r.require(r.run(at, "token", name, "--only", "--read", mainSpace))
+		r.require(r.run(outdated, "token", name, "--read", eventualSpace)) // as a playbook repeats it
+		f.heal()
+		r.extendFaults(0)
+		expect(first, client.ErrDenied)
+		r.succeed(at, "token", name, "--read", eventualSpace)
+	}
 	r.succeed(at, "cert", name)
 	expect(first, nil) // for another hour
 	r.succeed(at, "token", "rm", name)
 	expect(first, client.ErrDenied)
+	return ""
+}
+
+// freeze ends a hold while its keyspace is frozen. The held key must disappear all the same.
+func (r *faultRun) freeze(s operator.Step) (skipped string) {
+	at, key := r.operatorAt(s), fmt.Sprint("held-", r.reached)
+	r.succeed(at, "put", presenceSpace+"/writable", "1") // ends a fault during which the node rejects writes
+	var hold client.Hold
+	r.retry(operator.Unavailable, featureTimeout, func(ctx context.Context) (err error) {
+		hold, err = at.conn.Hold(ctx, client.HoldEntry{Keyspace: presenceSpace, Key: key, Value: []byte("1")})
+		return err
+	})
+	r.succeed(at, "keyspace", "freeze", presenceSpace)
+	r.notef("end the hold at %s: %v", at, hold.Close())
+	r.succeed(at, "keyspace", "thaw", presenceSpace)
+	r.endLastingFault()
+	for _, n := range r.nodes {
+		r.retry(operator.Incomplete, featureTimeout, func(ctx context.Context) error {
+			e, err := getEntry(ctx, n, &feature{keyspace: presenceSpace}, key)
+			if len(e.Value) > 0 {
+				return fmt.Errorf("%s still has the key whose hold has ended", n)
+			}
+			return err
+		})
+	}
 	return ""
 }
 

@@ -149,6 +149,9 @@ func (r *faultRun) endure(s operator.Step, d time.Duration) {
 	case d == longFault && slices.Contains([]string{killOne, killMinority, killServers, "split", "cut", "no-tcp-one", wrongClock, wrongSetting}, s.Kind):
 		r.checkCurrent(r.shuffled(s, f.victims...))
 	}
+	if d == longFault && s.Kind == "cut" && len(r.nodes) > 1 {
+		r.checkCutOff(f.victims[0])
+	}
 	if !s.Has(operator.Overlap) {
 		r.endLastingFault()
 	}

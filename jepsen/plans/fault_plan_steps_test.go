@@ -48,7 +48,7 @@ func init() {
 // excludes implements operator.Search.Excludes.
 func excludes(p operator.Pair) bool {
 	switch operator.Procedure(p.Step) {
-	case operator.Restore, operator.Recover, operator.RecoverKeyspace: // the checkers of histories allow no loss of acknowledged writes
+	case operator.Restore, operator.OldNode, operator.Recover, operator.RecoverKeyspace: // the checkers of histories allow no loss of acknowledged writes
 		return !slices.Contains(allFeatures, p.Workload)
 	case operator.WrongClock, operator.Fault + "/" + wrongClock: // expiry relies on a monotonic clock, which virtual time lacks
 		return p.Workload == "ttl"
@@ -110,6 +110,7 @@ func (r *faultRun) dispatch(s operator.Step) {
 		operator.Rejoin: r.rejoin, operator.MovePrefix: r.movePrefix, operator.Push: r.push, operator.PushBack: r.pushBack,
 		operator.Reboot: r.reboot, operator.Salvage: r.salvage, operator.Reload: r.reload, operator.Drain: r.drain,
 		operator.RotateToken: r.rotateToken, operator.ReleaseLock: r.releaseLock, operator.CopyRedis: r.copyRedis,
+		operator.Freeze: r.freeze, operator.DropVoters: r.dropVoters, operator.FailOver: r.failOver, operator.OldNode: r.reviveOldNode,
 	}
 	if len(r.features) > 0 {
 		procedures[operator.Backup], procedures[operator.Restore] = r.save, r.restoreCluster

@@ -69,6 +69,14 @@ var fixedPlans = map[string]string{
 	"the quota of a node without peers":    "open servers=1 agents=0 workloads=bounded-counters upgrade readdress",
 	"a stop notice from an old address":    "open servers=1 agents=1 readdress fault/one-way-halves+long",
 	"repairs beside pushes and locks":      "open servers=1 agents=1 workloads=files,redis-locks undo/files restore-keys/redis-locks+overwrite",
+	"fewer voters after a crash":           "open servers=3 agents=0 drop-voters drop-voters:1 drop-voters:2",
+	"a client at a cut-off node":           "open servers=1 agents=1 fail-over+agent",
+	"a hold that ends in a freeze":         "open servers=1 agents=1 freeze+agent",
+	"a token command on a full disk":       "secured servers=1 agents=0 rotate-token+full-disk",
+	"a token command at a cut-off server":  "secured servers=2 agents=0 rotate-token+lagging",
+	"an old node after a restore":          "secured servers=1 agents=1 workloads=keys,counters,sets old-node",
+	"maps in a partition":                  "secured servers=1 agents=1 workloads=watched-maps,keys,strong-keys fault/cut+agent+long remove/keys",
+	"an element that two nodes share":      "open servers=1 agents=1 workloads=shared-elements upgrade reload:1 grow:1+agent leave:1+agent",
 }
 
 // TestFaultPlans is not parallel, because it counts the goroutines of the process.

@@ -175,6 +175,18 @@ func (r *faultRun) checkCurrent(connected []*managedNode) {
 	}
 }
 
+// checkCutOff checks the features on a host whose node reaches no other node.
+func (r *faultRun) checkCutOff(n *managedNode) {
+	for _, f := range r.features {
+		if f.judgeCutOff == nil {
+			continue
+		}
+		if err := f.judgeCutOff(r.hosts[n]); err != nil {
+			r.failf(operator.SilentlyStale, "%s at %s during %v: %v", f.name, n, r.unverified, err)
+		}
+	}
+}
+
 func (n *managedNode) ready() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()

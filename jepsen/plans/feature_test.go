@@ -27,6 +27,9 @@ const (
 // the client at each node keeps writing a key with the node's name.
 const staticKey = "static"
 
+// deleteInterval is the number of a client's writes in which it deletes its key once.
+const deleteInterval = 4
+
 // A feature is a workload that uses a part of the product as an application would, and is judged
 // by what that application sees. Unlike a workloadJob, it has a model that follows the operator's
 // mistakes and repairs. All functions are optional.
@@ -50,6 +53,8 @@ type feature struct {
 	// A feature without keys has act and judge. The nodes in connected reach each other.
 	act   func(ctx context.Context, h *host)
 	judge func(ctx context.Context, at *host, connected []*managedNode) error
+	// judgeCutOff checks a host whose node has reached no other node for longFault.
+	judgeCutOff func(at *host) error
 	// audit compares what the product reports about the feature with the truth, while no fault lasts.
 	audit func(ctx context.Context) error
 	// rewritten is called when a command may have changed the feature's records.
@@ -75,7 +80,7 @@ const (
 // newFeatures returns all features. It only captures r.
 func newFeatures(r *faultRun) []*feature {
 	return slices.Concat(r.keyFeatures(), r.dataTypeFeatures(), r.endpointFeatures(),
-		[]*feature{r.discovery(), r.bridge(), r.pushes(), r.networks(), r.cronJobs(), r.leaders(), r.owners()})
+		[]*feature{r.discovery(), r.bridge(), r.pushes(), r.networks(), r.cronJobs(), r.leaders(), r.owners(), r.watchedMaps(), r.sharedElements()})
 }
 
 // uniqueValue returns a value that a search of a disk does not find by chance. See findValue.
@@ -193,7 +198,7 @@ func (r *faultRun) nextWrites(f *feature, nodes []*managedNode) (writes []*write
 		case model == nil:
 		case f.touch != nil:
 			w.touches = true
-		case f.remove != nil && model.Writes()%4 == 3 && !removed: // the delete would have no effect
+		case f.remove != nil && model.Writes()%deleteInterval == deleteInterval-1 && !removed: // the delete would have no effect
 			w.value = operator.Absent
 		}
 		writes = append(writes, w)

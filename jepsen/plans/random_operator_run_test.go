@@ -59,6 +59,7 @@ type operatorRun struct {
 	strong      []string        // strong keyspaces, without the placement table
 	destroyed   map[string]bool // IDs of replicas whose Raft state was deleted
 	accessToken string          // empty unless the cluster is secured
+	savedCA     string          // the file of the CA for a new cluster; if empty, the cluster creates a CA
 	restored    result          // of the last restore into a running cluster
 	backup      *savedBackup
 	lastVerdict string // doctor's most recent result
@@ -322,6 +323,8 @@ func (r *operatorRun) formCluster(servers, agents int) {
 	founders = founders[:servers-(servers+1)%2] // round down to an odd count: 1, 3 or 5
 	for i, n := range r.nodes {
 		switch {
+		case r.savedCA != "" && i == 0:
+			n.bootstrap = []string{"--authority", r.savedCA, "--bootstrap-servers", n.name}
 		case r.plan.Secured && i == 0:
 			n.bootstrap = []string{"--init"}
 		case r.plan.Secured:
@@ -333,6 +336,7 @@ func (r *operatorRun) formCluster(servers, agents int) {
 	}
 	r.awaitReady(r.nodes...)
 	if r.plan.Secured {
+		r.nodes[0].bootstrap = []string{"--init"} // the saved CA is needed only once
 		r.accessToken = strings.TrimSpace(r.must(r.nodes[0], "token", "app", "--read", "*", "--write", "*", "-o", "raw"))
 	}
 }

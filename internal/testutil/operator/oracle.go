@@ -29,6 +29,7 @@ const (
 	Incomplete    Rule = "a command succeeds without doing its job"
 	OutOfScope    Rule = "a step changes something outside its scope"
 	Stale         Rule = "a ready node does not catch up"
+	SilentlyStale Rule = "a node that is cut off claims to be up to date"
 	NoRecovery    Rule = "a workload does not recover"
 )
 

@@ -102,9 +102,13 @@ const (
 	Salvage     Procedure = "salvage"      // damage a node's store, and salvage it
 	Reload      Procedure = "reload"       // reload a node's configuration
 	Drain       Procedure = "drain"        // register a service, put it into maintenance, and deregister it; with Restart, also on a full disk
-	RotateToken Procedure = "rotate-token" // create, replace and remove an access token
+	RotateToken Procedure = "rotate-token" // create, replace and remove an access token; with FullDisk or Lagging, also at a server in that state
 	ReleaseLock Procedure = "release-lock" // release the lock of a client that hangs
 	CopyRedis   Procedure = "copy-redis"   // copy a Redis database to another one
+	Freeze      Procedure = "freeze"       // freeze a keyspace, end a hold in it, and thaw it
+	DropVoters  Procedure = "drop-voters"  // lower the number of voters right after one has crashed
+	FailOver    Procedure = "fail-over"    // cut off the node of a client that has several addresses
+	OldNode     Procedure = "old-node"     // like Restore, but with the saved CA, and an agent of the old cluster returns
 
 	RecoverKeyspace Procedure = "recover-keyspace" // like Recover, but choose the survivors by hand
 )
@@ -147,6 +151,7 @@ const (
 	Unloadable Option = "unloadable"  // the files pass their check, but fail their reload
 	ChangeOver Option = "change-over" // one host first changes between links and ordinary files
 	Drained    Option = "drained"     // the service of one host is in maintenance
+	FullDisk   Option = "full-disk"   // the command also runs while its node's disk is full
 )
 
 // A procedureSpec describes how Generate uses a procedure.
@@ -195,9 +200,13 @@ var procedures = []procedureSpec{
 	{name: Salvage, options: []Option{Agent, Kill}},
 	{name: Reload, options: []Option{Agent, Busy}},
 	{name: Drain, options: []Option{Agent, Restart}},
-	{name: RotateToken, securedOnly: true},
+	{name: RotateToken, securedOnly: true, options: []Option{FullDisk, Lagging}},
 	{name: ReleaseLock, options: []Option{Agent}},
 	{name: CopyRedis, options: []Option{Agent}},
+	{name: Freeze, options: []Option{Agent}},
+	{name: DropVoters, minServers: 3},
+	{name: FailOver, options: []Option{Agent, Leader}},
+	{name: OldNode, securedOnly: true},
 	{name: RecoverKeyspace, minServers: 3},
 }
 
