@@ -5,14 +5,24 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
 // A missing definition normally means that the network was removed, but a restore from an older
 // backup loses definitions too. The host's own record tells the two apart, because it is in the
 // same keyspace. A host creates a network only after it has announced the binding, so a stored
 // record without a binding that is ready must be older than the network.
+
+const (
+	// historyLag is how long a change may take to reach the node that keeps the history.
+	historyLag = time.Second
+	// maxDeletionAge is how far back the history is searched for the deletion of a definition.
+	maxDeletionAge = 30 * 24 * time.Hour
+)
 
 // unannounced returns the bindings of self that its stored record lacks. It returns none if
 // that record is missing, as it is after a force-leave.
@@ -61,12 +71,38 @@ func (d *daemon) readDefinitions(ctx context.Context, self Host) (stored, lost [
 	if stored, err = listDefinitions(ctx, d.ks); err != nil {
 		return nil, nil, err
 	}
+	announced, _ := decodeHost(record)
 	for _, b := range unannounced(self, record) {
-		if _, defined := findDefinition(stored, b.Name); b.Ready && !defined {
+		_, defined := findDefinition(stored, b.Name)
+		recordIsOlder := announced.Named.Epoch < b.Since // otherwise the state directory is the outdated one
+		if b.Ready && !defined && recordIsOlder {
 			lost = append(lost, Definition{Name: b.Name, Range: self.Named.Range, Internal: slices.Contains(self.Policy.Internal, b.Name)})
 		}
 	}
-	return stored, lost, nil
+	lost, err = d.withoutDeleted(ctx, lost)
+	return stored, lost, err
+}
+
+// withoutDeleted removes the definitions whose deletion is in the keyspace's history. An undo, a
+// rollback or an exact restore reverts the host's record too, but deletes a definition on purpose.
+func (d *daemon) withoutDeleted(ctx context.Context, missing []Definition) ([]Definition, error) {
+	if len(missing) == 0 {
+		return nil, nil
+	}
+	if err := wait.Sleep(ctx, historyLag); err != nil {
+		return nil, err
+	}
+	since := &client.PastOptions{Moment: client.Moment{Ago: maxDeletionAge}}
+	past, err := reply.Document[client.Past](d.Agent.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: HostsKeyspace, Key: definitionPrefix, Past: since}))
+	if err != nil && (temporary(err) || ctx.Err() != nil) {
+		return nil, fmt.Errorf("read the history of the networks: %w", err)
+	}
+	if err != nil {
+		d.Logger.Warn("cannot read the history of the networks; assuming that a restore has lost the missing ones", "err", err)
+	}
+	return slices.DeleteFunc(missing, func(def Definition) bool {
+		return slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return c.Key == definitionPrefix+def.Name && c.New == nil })
+	}), nil
 }
 
 // confirmRemoval reports whether a network that d.definitions lacks was removed, and not lost.

@@ -174,3 +174,51 @@ func TestOutdatedAgentRevivesNoNetwork(t *testing.T) {
 		})
 	}
 }
+
+func TestOutdatedStateRevivesNoNetwork(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1})
+		h := hosts[0]
+		h.join()
+		awaitAgreement(t, h)
+		_, err := h.Node.ChangeSettings(t.Context(), HostsKeyspace, client.SettingsChange{History: new("0")})
+		must(t, err)
+		must(t, h.create("shop"))
+		awaitNetworks(t, hosts, "shop")
+		nodetest.Settle(time.Second)
+		outdated, err := LoadState(h.options.Dir)
+		must(t, err)
+		must(t, h.removeNetwork("shop"))
+		nodetest.Settle(10 * time.Second)
+
+		h.kill()
+		must(t, outdated.save(h.options.Dir))
+		h.run()
+		nodetest.Settle(time.Minute)
+		awaitNetworks(t, hosts)
+	})
+}
+
+func TestExactRestoreRemovesNewerNetworks(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1, Agents: 1})
+		running, stopped := hosts[0], hosts[1]
+		running.join()
+		stopped.join()
+		awaitAgreement(t, hosts...)
+		var backup bytes.Buffer
+		_, err := running.Node.Backup(t.Context(), &backup, nil)
+		must(t, err)
+		must(t, running.create("shop"))
+		awaitNetworks(t, hosts, "shop")
+		nodetest.Settle(time.Second)
+
+		stopped.kill()
+		_, err = running.Node.Restore(t.Context(), &backup, &node.RestoreOptions{Keyspaces: []string{HostsKeyspace}, Wins: "backup", Exact: true})
+		must(t, err)
+		nodetest.Settle(10 * time.Second)
+		stopped.run()
+		nodetest.Settle(time.Minute)
+		awaitNetworks(t, hosts)
+	})
+}
