@@ -188,3 +188,25 @@ func TestQuotaOfRetiredIncarnation(t *testing.T) {
 		}
 	})
 }
+
+func TestQuotaAfterForcedLeaveOfKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		nodes := c.Form(nodetest.Shape{Agents: 3})
+		m := nodes[2]
+		createBounded(t, nodes)
+		c.Net.Isolate(m.Name())
+		nodetest.Settle(time.Minute)
+		subtract(t, m, 10)
+		if err := m.Node.LeaveKeyspace(t.Context(), "k", true); err != nil {
+			t.Fatal(err)
+		}
+		forceLeave(t, nodes[0], m.Name())
+		c.Net.Heal()
+		nodetest.Settle(2 * time.Minute)
+		if err := m.Node.JoinKeyspace(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		wantNoOverspending(t, m)
+	})
+}

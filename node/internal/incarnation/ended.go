@@ -23,14 +23,24 @@ const maxEnded = 64
 // endedIncs lists the incarnations whose bounded counter quota this node may inherit. They will never
 // write again, and the node has all their writes. It is safe for concurrent use.
 type endedIncs struct {
-	mu   sync.Mutex
-	incs []crdt.Inc // oldest first
+	mu         sync.Mutex
+	incs       []crdt.Inc // oldest first
+	incomplete crdt.Inc   // the incarnation that was writing at the last call of forget
 }
 
 func (e *endedIncs) add(inc crdt.Inc) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.incs = append(e.incs[max(0, len(e.incs)+1-maxEnded):], inc)
+	if inc != e.incomplete {
+		e.incs = append(e.incs[max(0, len(e.incs)+1-maxEnded):], inc)
+	}
+}
+
+// forget empties the list, and excludes the current incarnation, because the node is discarding some of their writes.
+func (e *endedIncs) forget(current crdt.Inc) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.incs, e.incomplete = nil, current
 }
 
 func (e *endedIncs) list() []crdt.Inc {

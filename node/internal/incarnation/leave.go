@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/replicas"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
@@ -53,9 +54,14 @@ func (h *Handoff) tryLeaveKeyspace(ctx context.Context, name string, force bool)
 			}
 		}()
 	}
+	discardsCounters := force && r != nil && keyspace.QuotaSuccessor{Keyspace: r.Keyspace}.HasCounters()
 	awaitDrops, left, err := h.cfg.Replicas.Leave(name, r, force)
 	if !left {
 		return false, err
+	}
+	if discardsCounters { // a discarded write may be a subtraction
+		m := h.cfg.Incarnations
+		h.cfg.Replicas.Exclusive(func() { m.ended.forget(m.cfg.Env.Writing()) })
 	}
 	// Wait for the data to be deleted before updating the member directory, because
 	// that update may fail. Even if it does, peers learn of the change from the
