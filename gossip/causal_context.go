@@ -66,6 +66,9 @@ func (r *Replicator) Past(spans int) Past {
 	p := Past{Rest: r.clock.root(clock), Newest: r.clock.newest}
 	for _, inc := range r.clock.incs[:r.clock.n] {
 		e := clock.Entry(inc)
+		if len(e.Islands) > spans { // a restore can leave thousands, which are not worth copying
+			continue
+		}
 		dots := e.Dots(inc)
 		if len(dots) == 0 || len(dots) > spans-len(p.Dots) {
 			continue

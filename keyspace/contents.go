@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -38,10 +36,8 @@ type contentsWatch struct {
 func (k *Keyspace) newContentsWatch(now time.Time) client.Watch {
 	nowMs := now.UnixMilli()
 	visible := func(res *crdt.Resolution, c *crdt.Cell) bool { return k.visibleIn(res, c, nowMs) }
-	_, suffix, _ := strings.Cut(k.id, "#")
-	generation, _ := strconv.ParseUint(suffix, 10, 64) // generation 0 has no suffix
 	r := k.rep.Replica()
-	recorder := provenance.NewRecorder(generation, r.Clock().Clone(), r.Pending(), visible)
+	recorder := provenance.NewRecorder(k.tokens.generation, r.Clock().Clone(), r.Pending(), visible)
 	return &contentsWatch{keyEncoder: keyEncoder{visible: visible}, scan: k.rep.ScanKeys(), recorder: recorder}
 }
 

@@ -10,8 +10,14 @@ import (
 	"github.com/meshkv/meshkv/storage"
 )
 
+// maxErasureSpans keeps the record of an erasure within the size limit of a value.
+const maxErasureSpans = 4096
+
 // BeginErasure removes the expired cells of key, which would otherwise stay live for a while. It
 // returns the dots of all writes that the replica has seen, and those of the key's live cells.
+//
+// A restore can leave thousands of gaps among the dots of the backup's writers. seen then omits the
+// dots between those gaps, which the erasure covers by their age.
 func (u Undo) BeginErasure(now time.Time, key string) (seen, live crdt.Dots) {
 	k := u.k
 	k.drive(now, func() {
@@ -30,7 +36,11 @@ func (u Undo) BeginErasure(now time.Time, key string) (seen, live crdt.Dots) {
 		live = crdt.DotsOf(kept...)
 		clock := k.rep.Replica().Clock()
 		for _, inc := range clock.Incs() {
-			seen = append(seen, clock.Entry(inc).Dots(inc)...)
+			spans := clock.Entry(inc).Dots(inc)
+			if len(spans) > 2 && len(seen)+len(spans) > maxErasureSpans {
+				spans = crdt.Dots{spans[0], spans[len(spans)-1]}
+			}
+			seen = append(seen, spans...)
 		}
 	})
 	return seen, live
