@@ -186,8 +186,8 @@ func (r *Replicator) Put(now time.Time, w crdt.Write) (crdt.Dot, error) {
 }
 
 // Update calls the function edit on a draft, applies the draft's changes atomically,
-// and queues them for the peers as one op. It returns the op's dot and whether anything
-// changed. If edit fails, nothing changes and Update returns the error from edit.
+// and queues them for the peers as the ops of [crdt.Replica.Commit]. It returns the last op's dot and
+// whether anything changed. If edit fails, nothing changes and Update returns the error from edit.
 // Update can also fail with ErrRenew.
 func (r *Replicator) Update(now time.Time, at crdt.HLC, sees func(*crdt.Cell) bool, edit func(*crdt.Draft) error) (dot crdt.Dot, changed bool, err error) {
 	return r.write(now, at, func() ([]*crdt.Op, error) {

@@ -2,7 +2,7 @@
 //
 // [Judge] turns the [Evidence] about one member into a status and its reason. [Local] is this
 // node's own condition, which determines how far that evidence can be trusted. Its methods are
-// the rules that depart from plain SWIM; docs/design/mesh.md lists the scenario that needs each.
+// the rules that depart from plain SWIM; docs/design/mesh.md gives the reason for each.
 //
 // The package performs no I/O and reads no clock. Its types are not safe for concurrent use.
 package liveness
