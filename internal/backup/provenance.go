@@ -67,11 +67,11 @@ func (k *keyspaceRestore) prepareToSupersede(ctx context.Context, c *bulk.Conn) 
 	last, err := provenance.Decode(k.part.lastProvenance)
 	needed := false
 	if err == nil && last.Summary != nil {
-		outline := provenance.Records{Summary: last.Summary.Outline()}
-		needed, err = reply.Document[bool](k.supersedeCall(ctx, c, provenance.Prepare, outline.Append(nil)))
+		needed, err = k.needsProvenance(ctx, c, last.Summary)
 	}
-	// A keyspace that has keys is normally the original, so a failure to find out is not worth a warning.
-	if err != nil && (k.report.State != StateOccupied || errors.Is(err, client.ErrConflict)) {
+	// A keyspace that has keys is normally the original, so a node of version 0.5 or a missing permission is not worth a warning.
+	cannotAsk := errors.Is(err, client.ErrBadRequest) || errors.Is(err, client.ErrDenied)
+	if err != nil && (k.report.State != StateOccupied || !cannotAsk) {
 		k.warnOfOldNodes(c, err.Error())
 	}
 	if err != nil || !needed {
@@ -80,8 +80,21 @@ func (k *keyspaceRestore) prepareToSupersede(ctx context.Context, c *bulk.Conn) 
 	return last.Summary
 }
 
+func (k *keyspaceRestore) needsProvenance(ctx context.Context, c *bulk.Conn, s *provenance.Summary) (bool, error) {
+	outline := provenance.Records{Summary: s.Outline()}
+	return reply.Document[bool](k.supersedeCall(ctx, c, provenance.Prepare, outline.Append(nil)))
+}
+
 // supersede gives the keyspace the saved provenance, whose summary is s. The keyspace must have all saved keys.
 func (k *keyspaceRestore) supersede(ctx context.Context, c *bulk.Conn, s *provenance.Summary) error {
+	switch needed, err := k.needsProvenance(ctx, c, s); {
+	case err != nil:
+		return fmt.Errorf("check for writes from before the restore: %w", err)
+	case !needed: // a key that the restore has found equal may now have only the old node's cell
+		c.Notef("warning: %s: a node with data from before the restore has joined meanwhile, and may have brought back deleted keys or doubled counters; "+
+			"to return to the backup, restore it again with %s and %s", k.report.Name, k.opts.Names.WinsBackup, k.opts.Names.Exact)
+		return nil
+	}
 	for page, err := range provenance.Pages(s, k.part.provenance()) {
 		if err == nil {
 			_, err = k.supersedeCall(ctx, c, provenance.Apply, page)

@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/model/provenance"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/tier"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/trust"
 )
@@ -594,5 +595,60 @@ func TestYoungClusterRetiresNoWriterOfBackup(t *testing.T) {
 		agent := start(node.Config{Name: "agent", Join: []string{m.JoinAddr(false)}})
 		time.Sleep(retireAfter / 2)
 		d.rejoin(m, "k=1 session=1", agent)
+	})
+}
+
+// Each expiring key leaves a gap in the restored clock.
+func TestEraseAfterRestoreOfExpiringKeys(t *testing.T) {
+	tier.RequireFull(t)
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		d.survivor.Stop()
+		for batch := range 120 {
+			var changes []client.Change
+			for i := range 250 {
+				expiring := put(fmt.Sprint(batch, "/", i), "1")
+				expiring.TTL = 30 * time.Second
+				changes = append(changes, expiring, put("secret", "1"))
+			}
+			update(t, d.lost, changes...)
+		}
+		s, m := save(t, d.lost), d.rebuild()
+		d.restore(s, m, "")
+		update(t, m, del("secret"))
+		if _, err := m.Node.Erase(t.Context(), "ks", "secret"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestResumedRestoreWithoutReplicaWarns(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		s, m := d.staleBackup(), d.rebuild()
+		agent := d.cluster.Start(node.Config{Name: "agent", Authority: m.Config.Authority, Keyspaces: []string{"other"}, Join: []string{m.Node.MeshAddr()}})
+		nodetest.AwaitReady(t, m, agent)
+		update(t, m, put("same", "1"))
+		nodetest.Settle(5 * time.Second)
+		_, messages, err := s.restore(agent, backup.RestoreOptions{Wins: backup.WinsBackup}, noHook)
+		if err != nil || !strings.Contains(messages, "could bring back deleted keys") {
+			t.Errorf("got %q and error %v, want a warning about old nodes", messages, err)
+		}
+	})
+}
+
+func TestOldNodeJoinsDuringRestore(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		s, m := d.staleBackup(), d.rebuild()
+		_, messages, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
+			d.seed.Store(new(m.Node.MeshAddr()))
+			d.survivor.Start()
+			time.Sleep(5 * time.Second)
+		}))
+		if err != nil || !strings.Contains(messages, "has joined meanwhile") {
+			t.Fatalf("got %q and error %v, want a warning about the old node", messages, err)
+		}
+		if _, _, err := s.restore(m, backup.RestoreOptions{Wins: backup.WinsBackup, Exact: true}, noHook); err != nil {
+			t.Fatal(err)
+		}
+		d.rejoin(m, staleWant)
 	})
 }
