@@ -197,10 +197,13 @@ func (n *managedNode) ready() bool {
 // placeholder matches an argument that the reader of a suggested command must fill in.
 var placeholder = regexp.MustCompile(`\b[A-Z]{2,}\b|…`)
 
+// wayBack matches the line with the command that reverts a repair, which is not advice.
+var wayBack = regexp.MustCompile(`to undo this, run: .*`)
+
 // followError runs the commands that an error suggests, as printed, and reports whether there was one.
 // The next check of the features shows whether they have lost anything.
 func (r *faultRun) followError(at *managedNode, message string) (followed bool) {
-	for _, args := range operator.SuggestedCommands(display.OneLine(message)) {
+	for _, args := range operator.SuggestedCommands(display.OneLine(wayBack.ReplaceAllString(message, ""))) {
 		if slices.ContainsFunc(args, placeholder.MatchString) || !r.applies(args) {
 			continue
 		}
