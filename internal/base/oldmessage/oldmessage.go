@@ -57,6 +57,7 @@ const (
 	OtherTLSProtocol Message = "tls: no application protocol"
 	UnknownJSONField Message = "json: unknown field "
 	InvalidTOMLFloat Message = "Invalid float value: "
+	DuplicateTOMLKey Message = "has already been defined"
 )
 
 // missingChain matches the errors of each variant of iptables about a chain that Docker creates only when it starts.

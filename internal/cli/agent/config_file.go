@@ -34,6 +34,9 @@ func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 	values := map[string]any{}
 	if _, err := toml.Decode(string(text), &values); err != nil {
 		cause := errors.New(display.OneLine(oldmessage.Detail(err, "toml")))
+		if before, _, ok := oldmessage.DuplicateTOMLKey.Cut(cause); ok {
+			return []error{usererr.Usagef("config file %s: %sis set twice; delete one of the two lines", path, before)}
+		}
 		if before, start, ok := oldmessage.InvalidTOMLFloat.Cut(cause); ok { // usually an IP address
 			cause = fmt.Errorf("%sthis value needs quotation marks: %q", before, bareValue(string(text), err, strings.Trim(start, `"`)))
 		}

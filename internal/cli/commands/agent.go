@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/internal/base/shortname"
 	"github.com/meshkv/meshkv/internal/cli/agent"
@@ -40,7 +41,15 @@ func (a *app) agentCommand() *cobra.Command {
 		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("config") && s.Durability != "memory" {
-				config = a.impliedConfig(s.DataDir)
+				var unusable error
+				config, unusable = a.impliedConfig(s.DataDir)
+				switch {
+				case unusable == nil:
+				case check && !hasSettings(cmd.Flags()): // the file is all that there is to check
+					config = a.service.Config
+				default:
+					fmt.Fprintf(a.stderr, "warning: ignoring %s, with which the service cannot start: %s\n", a.service.Config, display.OneLine(unusable.Error()))
+				}
 			}
 			if check {
 				return a.checkAgent(cmd, config, &s)
@@ -64,10 +73,11 @@ func (a *app) agentCommand() *cobra.Command {
 
 // impliedConfig returns the configuration file of an agent without --config: the service's
 // file if the agent uses the service's data directory, so that both run the same node.
-// Otherwise it returns "". dataDir is the value of --data-dir.
-func (a *app) impliedConfig(dataDir string) string {
+// Otherwise it returns "", with an error if the service's file would apply but is unusable.
+// dataDir is the value of --data-dir.
+func (a *app) impliedConfig(dataDir string) (string, error) {
 	if !a.service.HasConfig() || a.sys.CanSudo() && dataDir == "" && a.dataDir != packaged.StateDir {
-		return "" // other users have their own default directory
+		return "", nil // other users have their own default directory
 	}
 	dir := cmp.Or(dataDir, a.dataDir)
 	s, err := agent.ReadSettings(a.service.Config)
@@ -78,12 +88,18 @@ func (a *app) impliedConfig(dataDir string) string {
 	}
 	switch {
 	case err != nil && dir == a.dataDir:
-		fmt.Fprintf(a.stderr, "warning: ignoring %s, with which the service cannot start: %s\n", a.service.Config, display.OneLine(err.Error()))
+		return "", err
 	case err != nil:
 	case filepath.Clean(dir) == filepath.Clean(cmp.Or(s.DataDir, a.dataDir)), dataDir == "" && !agent.HasNode(dir):
-		return a.service.Config
+		return a.service.Config, nil
 	}
-	return ""
+	return "", nil
+}
+
+// hasSettings reports whether the command line or the environment has a setting of the agent.
+func hasSettings(flags *pflag.FlagSet) (found bool) {
+	flags.Visit(func(f *pflag.Flag) { found = found || agent.IsSetting(f.Name) })
+	return found
 }
 
 // agentOptions returns the options for an agent with the settings s. Call it after

@@ -85,7 +85,7 @@ func TestJoinAtTheAPIPort(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		token, _, _ := strings.Cut(bed.newPackagedHost("db-1").enroll("init").MemberJoin, "@")
 		r := bed.newPackagedHost("db-2").command("join", token+"@"+bed.deadAddr(), "--timeout", "5s").run()
-		if r.code == codeOK || !strings.Contains(r.stderr, "whose default port is 7950") {
+		if r.code == codeOK || strings.Count(r.stderr, "whose default port is 7950") != 2 { // in the first warning, and in the error
 			t.Errorf("got %+v", r)
 		}
 	})
@@ -265,6 +265,21 @@ func TestAgentImpliesServiceConfig(t *testing.T) {
 }
 
 // The unit's ExecReload fails on a broken file, and finds an open node at its configured address.
+func TestCheckRejectsInvalidServiceConfig(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		h := bed.newPackagedHost("host-1")
+		for lines, want := range map[string]string{
+			`data_dir = "/srv"`:      `did you mean "data-dir"`,
+			"zone = 'a'\nzone = 'a'": "delete one of the two lines",
+		} {
+			h.configure(lines)
+			if r := h.command("agent", "--check", "-o", "raw").start().wait(); r.code != codeUsage || !strings.Contains(r.stdout, want) {
+				t.Errorf("with %q: got %+v, want exit code 2 and %q", lines, r, want)
+			}
+		}
+	})
+}
+
 func TestReloadForServiceManager(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		h := bed.newPackagedHost("db-1")

@@ -85,7 +85,11 @@ func (p *Plan) enroll(parent context.Context, o Options) (*join.Welcome, error) 
 			return w, explainRejection(err, o.Name)
 		}
 		if !warned {
-			o.Logger.Warn("no server of the cluster answers this node's request for a certificate; retrying", "hosts", p.tokenHosts, "err", err)
+			attrs := []any{"hosts", p.tokenHosts, "err", err}
+			if fix, _ := usererr.Fix(err); fix != "" {
+				attrs = append(attrs, "fix", fix)
+			}
+			o.Logger.Warn("no server of the cluster answers this node's request for a certificate; retrying", attrs...)
 		}
 		if wait.Sleep(ctx, enrollRetryInterval) != nil {
 			if errors.Is(parent.Err(), context.Canceled) {
