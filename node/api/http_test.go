@@ -147,6 +147,7 @@ func TestRoutes(t *testing.T) {
 		{"leave", "POST", "/v1/leave", "", nil, 200, `{"left":true}`},
 		{"lock", "GET", "/v1/lock/k/a", "", nil, 412, `"code":"needs_strong"`},
 		{"no such path", "GET", "/v1/nothing", "", nil, 404, `no such path`},
+		{"a path of Consul", "GET", "/v1/catalog/services", "", nil, 404, `has its own port`},
 		{"no such path", "GET", "/", "", nil, 404, `the web UI is at /ui/`},
 		{"without the version", "GET", "/status", "", nil, 404, `is under /v1/`},
 		{"a slash at the end", "GET", "/v1/status/", "", nil, 404, `without the slash at the end`},

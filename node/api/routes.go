@@ -189,6 +189,8 @@ func routeOf(method, path string) (*call, error) {
 		return c, errMethod{strings.Join(allowed, ", ")}
 	case strings.Contains(like, "/KEYSPACE"):
 		return c, errPath(like)
+	case slices.Contains([]string{"catalog", "health", "agent", "session", "acl"}, first):
+		return c, fmt.Errorf("%w: no such path in the HTTP API; Consul's API has its own port, which the setting consul enables", client.ErrNotFound)
 	case strings.HasSuffix(path, "/"):
 		return c, fmt.Errorf("%w: no such path; try it without the slash at the end", client.ErrNotFound)
 	}

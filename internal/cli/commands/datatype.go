@@ -227,7 +227,7 @@ func (a *app) printElements(w *bufio.Writer, address string, elements iter.Seq2[
 	for e, err := range elements {
 		switch {
 		case err != nil:
-			err = fmt.Errorf("ls %s: %w", display.Printable(address), err)
+			err = fmt.Errorf("read %s: %w", display.Printable(address), err)
 		case a.output == formatJSON:
 			err = display.WriteJSON(w, e)
 		case a.output == formatRaw:

@@ -260,7 +260,8 @@ func (p *Plan) choose(o Options) (Method, error) {
 func (p *Plan) chooseOnRestart(o Options) (Method, error) {
 	id, now := p.stored.ID(), p.stored.Now()
 	if p.hasToken() && !p.isClusterCA(p.token.Authority) || p.authority != nil && !p.isClusterCA(p.authority.Hash) {
-		return MethodNone, setting.Errorf("%w %v, not to the cluster of the join token or CA; to join, run 'meshkv leave' and then 'meshkv join', move all of %s aside or choose another %s", ErrOtherCluster, id.Cluster, p.dir, setting.DataDir)
+		return MethodNone, setting.Errorf("%w %v, not to the cluster of the join token or CA; to join, either run 'meshkv leave' first "+
+			"(on a cluster's last server, 'meshkv leave --force', which gives up its strong keyspaces), or stop the node and move all of %s aside, or choose another %s", ErrOtherCluster, id.Cluster, p.dir, setting.DataDir)
 	}
 	name, replaced := cmp.Or(o.Name, id.Name), p.hasReplacementCA()
 	var unusable error // why the stored certificate cannot be used
