@@ -92,8 +92,12 @@ func (e *Survey) checkFailedMembers() []problem.Problem {
 			silent = append(silent, p)
 		}
 	}
-	return slices.Concat(isolated, summarizeGone(silent, "do not answer", "start their agents, or repair the network to them"),
-		summarizeGone(stopped, "were stopped", "start their agents"))
+	removeAll := ". If they are gone permanently: meshkv force-leave --failed"
+	if slices.ContainsFunc(e.Nodes, func(n Node) bool { return n.gone && n.Status == client.MemberSuspect }) { // that command would skip them
+		removeAll = ". Some are not marked as failed yet; to remove them, run doctor again in a few seconds"
+	}
+	return slices.Concat(isolated, summarizeGone(silent, "do not answer", "start their agents, or repair the network to them"+removeAll),
+		summarizeGone(stopped, "were stopped", "start their agents"+removeAll))
 }
 
 // isIsolated reports whether n has failed although it is running. A member that has crashed is silent
@@ -137,7 +141,7 @@ func summarizeGone(all []problem.Problem, state, fix string) []problem.Problem {
 	if len(all) <= maxGoneFindings {
 		return all
 	}
-	p := problem.Problem{Code: problem.Gone, Fix: fix + ". If they are gone permanently: meshkv force-leave --failed", AgeSeconds: all[0].AgeSeconds}
+	p := problem.Problem{Code: problem.Gone, Fix: fix, AgeSeconds: all[0].AgeSeconds}
 	for _, f := range all {
 		p.Nodes, p.AgeSeconds = append(p.Nodes, f.Nodes...), min(p.AgeSeconds, f.AgeSeconds)
 		p = seenBy(p, f.SeenBy...)

@@ -247,6 +247,10 @@ func TestDoctorSummarizesFailedMembers(t *testing.T) {
 	if len(got) != 1 || len(got[0].Nodes) != 39 || len(fmt.Sprint(got[0].Problem, got[0].Action)) > 400 || !strings.Contains(got[0].Action, "force-leave --failed") {
 		t.Errorf("got %+v, want one short finding about 39 members", got)
 	}
+	e.Nodes[1].Status = client.MemberSuspect
+	if got := e.Findings(Diagnose(e))[1]; strings.Contains(got.Action, "force-leave") {
+		t.Errorf("got %+v, want no command that would skip the suspect member", got)
+	}
 }
 
 // report adds a problem to the node's status, as a current node reports it.
