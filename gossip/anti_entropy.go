@@ -293,7 +293,7 @@ func (r *Replicator) conclude(l *link, round *syncRound) error {
 		return nil
 	}
 	round.decided = true
-	if dotset.Size(known.Pending) > maxPendingDots || implausibleClock(known.Clock) {
+	if dotset.Size(known.Pending) > maxPendingDots || implausibleClock(known.Clock) || r.mirror.isForeign(known.Clock) {
 		return errRound
 	}
 	var drops []crdt.Dot

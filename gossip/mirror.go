@@ -96,6 +96,12 @@ func (m *mirror) accepts(op *crdt.Op) bool {
 	return op.Dot.Inc == m.origin && len(op.More) == 0 && !slices.ContainsFunc(op.Covers, foreign) && !slices.ContainsFunc(op.Removes, foreign)
 }
 
+// isForeign reports whether the keyspace is a mirror, and a peer's clock has writes of another origin. No round
+// with that peer may conclude. Each side rejects the other's cells, so merging the clocks would mark them all as deleted.
+func (m *mirror) isForeign(theirs *crdt.Clock) bool {
+	return m.origin != 0 && slices.ContainsFunc(theirs.Incs(), func(inc crdt.Inc) bool { return inc != m.origin })
+}
+
 // Feed applies ops from the mirror's source and broadcasts them as if they had been
 // written here. It ignores ops that are already applied. If any op is not from
 // Config.Origin, Feed applies none of them and returns ErrForeign.

@@ -351,6 +351,20 @@ func TestMirrorFeederWithAGap(t *testing.T) {
 	}
 }
 
+// After a restore, the mirror of an old node can have the same ID as those of the new cluster.
+func TestMirrorOfAnotherOriginDeletesNothing(t *testing.T) {
+	current := newMirror("a", 1)
+	old := New(Config{Self: "b", Origin: testOrigin + 1}, crdt.State{Inc: 2, Cells: crdt.NewMapCells()}, nil)
+	mustFeed(t, current, start, newHistory().put(start, "k"))
+	linkUp(start, current, old)
+	for i := range 600 {
+		tickAndPump(t, start.Add(time.Duration(i)*100*time.Millisecond), current, old)
+	}
+	if visibleSeq(current, "k") != 1 || old.Stats().DropForeign == 0 {
+		t.Errorf("the key has the value of op %d, and %d cells were rejected; want op 1, and a rejection", visibleSeq(current, "k"), old.Stats().DropForeign)
+	}
+}
+
 func TestMirrorRejectsForeignData(t *testing.T) {
 	m, plain := newMirror("a", 1), newReplicator("b", 2, Limits{})
 	m.LinkUp(start, "b", RoleDirect)

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 )
 
@@ -95,11 +96,32 @@ func (r *faultRun) reviveOldNode(s operator.Step) (skipped string) {
 	}
 	r.restoreCluster(operator.Step{Procedure: operator.Restore})
 	r.savedCA = ""
+	restored := time.Now()
+	for _, n := range r.nodes {
+		r.awaitReplica(n, mainSpace)
+	}
 	r.verifyFeatures()
 
 	r.nodes = append(r.nodes, old)
 	r.start(old)
 	r.awaitReady(old)
+	r.checkMirrorsStayComplete(r.shuffled(s, old), restored)
 	r.settle()
 	return ""
+}
+
+// checkMirrorsStayComplete checks for a while that local reads of the main keyspace return every write from before the given time.
+func (r *faultRun) checkMirrorsStayComplete(nodes []*managedNode, before time.Time) {
+	for range 10 {
+		time.Sleep(time.Second)
+		for _, n := range nodes {
+			r.retry(operator.Unavailable, featureTimeout, func(ctx context.Context) error {
+				lost, err := r.read(ctx, n, mainSpace, before, &client.ListOptions{Local: true})
+				if lost != nil {
+					panic(lost)
+				}
+				return err
+			})
+		}
+	}
 }

@@ -75,7 +75,7 @@ var fixedPlans = map[string]string{
 	"a hold that ends in a freeze":         "open servers=1 agents=1 freeze+agent",
 	"a token command on a full disk":       "secured servers=1 agents=0 rotate-token+full-disk",
 	"a token command at a cut-off server":  "secured servers=2 agents=0 rotate-token+lagging",
-	"an old node after a restore":          "secured servers=1 agents=1 workloads=keys,counters,sets old-node",
+	"an old node after a restore":          "secured servers=1 agents=2 workloads=keys,counters,sets old-node",
 	"maps in a partition":                  "secured servers=1 agents=1 workloads=watched-maps,keys,strong-keys fault/cut+agent+long remove/keys",
 	"an element that two nodes share":      "open servers=1 agents=1 workloads=shared-elements upgrade reload:1 grow:1+agent leave:1+agent",
 }
