@@ -109,6 +109,18 @@ func TestDeletedDefaultRouteStaysDeleted(t *testing.T) {
 	must(t, inside.fails(2, "unreachable", "ip", "route", "get", gateway.String()))
 }
 
+// Docker adds its default route whenever it prefers another network, also while a container starts, and fails if there is
+// one with the same metric. A VPN's route must not leave the moved one behind as a fallback.
+func TestMovedDefaultRouteYields(t *testing.T) {
+	h, back, front := newTwoLegged(t, "--internal")
+	inside := h.in(back.ns)
+	h.startDaemon()
+	inside.awaitOutput("default via "+h.segment("front").Gateway().String(), "ip", "route")
+	inside.run("ip", "route", "add", "default", "via", front.addr.Next().String())
+	inside.awaitOutput("[1]", "sh", "-c", `echo "[$(ip route | grep -c ^default)]"`)
+	inside.awaitOutput("default via "+front.addr.Next().String(), "ip", "route")
+}
+
 func TestInternalNetwork(t *testing.T) {
 	a, b := newPair(t, containernet.Docker, containernet.Podman)
 	testInternalNetwork(t, a, b)
@@ -168,8 +180,13 @@ func testInternalNetwork(t *testing.T, a, b *host) {
 		h.awaitLookup(db, "outside.test", "NXDOMAIN")
 	}
 
-	// The container leaves the network that has received the default route, and then the internal one.
+	// Docker has published the port on back, but the container's requests leave through front.
+	a.awaitOutput("echo!", "docker", "exec", "web", "/bin/sh", "-c", `echo "$( (echo echo; sleep 1) | timeout 3 nc $0 81)!"`, a.addr.String())
+
+	// Docker sets its default route twice. The container then leaves the network that has received the route, and the internal one.
 	for _, script := range []string{
+		"docker network create aaa; docker network connect aaa web",
+		"docker network disconnect aaa web",
 		"docker network connect meshkv web; docker network disconnect front web",
 		"docker network disconnect back web",
 	} {

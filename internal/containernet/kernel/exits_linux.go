@@ -1,6 +1,7 @@
 package kernel
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"net/netip"
@@ -16,6 +17,10 @@ import (
 // displacedTable is a routing table in a container that no rule looks up. It records the engine's default route
 // after leaveInternal has replaced it. The metric is the index of the link that has the replacement.
 const displacedTable = firstTable
+
+// movedMetric is the metric of a default route that stands in for one with the metric 0. Docker adds its route
+// again whenever it prefers another network, and fails to start the container if that metric is taken.
+const movedMetric = 7949
 
 // An exit is the connection of a container to a bridge of the host.
 type exit struct {
@@ -89,6 +94,9 @@ func planExits(exits []exit, published publishedPorts) (p exitPlan, err error) {
 	}
 	p.restoreDisplaced(defaultsIn(displacedTable, routes), defaults)
 	p.leaveInternal(exits, defaults)
+	if !p.movesDefault {
+		p.dropSuperseded(defaults)
+	}
 	if len(exits) > 0 && !p.movesDefault {
 		p.rankDefaults(defaults)
 	}
@@ -119,6 +127,16 @@ func (p *exitPlan) leaveInternal(exits []exit, defaults []netlink.Route) {
 		if open >= 0 && slices.ContainsFunc(exits, func(e exit) bool { return e.own && e.internal && e.carries(r) }) {
 			p.movesDefault = true
 			p.add(func() error { return moveDefault(r, exits[open]) })
+		}
+	}
+}
+
+// dropSuperseded deletes a moved route once the engine or the container has added a default route that takes precedence.
+func (p *exitPlan) dropSuperseded(defaults []netlink.Route) {
+	for i, r := range defaults { // they are sorted
+		if i > 0 && r.Priority == movedMetric {
+			p.movesDefault = true
+			p.add(func() error { return netlink.RouteDel(&r) })
 		}
 	}
 }
@@ -159,7 +177,7 @@ func swapRoute(old, next netlink.Route) (swapped bool, err error) {
 }
 
 func moveDefault(old netlink.Route, to exit) error {
-	if swapped, err := swapRoute(old, netlink.Route{LinkIndex: to.link, Gw: to.gateway.AsSlice(), Priority: old.Priority, Protocol: old.Protocol}); !swapped {
+	if swapped, err := swapRoute(old, netlink.Route{LinkIndex: to.link, Gw: to.gateway.AsSlice(), Priority: cmp.Or(old.Priority, movedMetric), Protocol: old.Protocol}); !swapped {
 		return err
 	}
 	return netlink.RouteReplace(&netlink.Route{Table: displacedTable, LinkIndex: old.LinkIndex, Gw: old.Gw, Priority: to.link})
@@ -174,7 +192,9 @@ func (p *exitPlan) restoreDisplaced(displaced, defaults []netlink.Route) {
 		}
 		if len(defaults) == 0 && !p.movesDefault {
 			p.movesDefault = true
-			p.add(func() error { return netlink.RouteAdd(&netlink.Route{LinkIndex: r.LinkIndex, Gw: r.Gw}) })
+			p.add(func() error {
+				return netlink.RouteAdd(&netlink.Route{LinkIndex: r.LinkIndex, Gw: r.Gw, Priority: movedMetric})
+			})
 		}
 		p.add(func() error { return netlink.RouteDel(&r) })
 	}

@@ -52,6 +52,11 @@ func tablesFor(h containernet.Host) []table {
 		source = append(source,
 			fmt.Sprintf("-s %v -o %s -j ACCEPT", block, tunnel),
 			fmt.Sprintf("-s %v ! -d %v ! -o %s -j MASQUERADE", block, named, namedBridges))
+		for _, s := range h.NamedSegments() {
+			if s.Internal { // a container calls its own published port from its ordinary network, and would drop a packet from itself
+				source = append(source, fmt.Sprintf("-s %v -o %s -m conntrack --ctstate DNAT -j MASQUERADE", block, s.Bridge))
+			}
+		}
 		if len(h.Policy.AllowedRoutes) > 0 {
 			source = append(source, fmt.Sprintf("-s %v ! -o %s -m addrtype ! --dst-type LOCAL -j MASQUERADE", block, namedBridges))
 		}
