@@ -137,7 +137,8 @@ var (
 
 // watchRetryable reports whether a watch that failed with err should be reopened.
 func watchRetryable(err error) bool {
-	return isTransient(err) && !errors.Is(err, errGaveUp) // errGaveUp may wrap a retryable error, such as ErrDraining
+	behind := errors.Is(err, ErrNotCaughtUp) // the replica has not reached the cursor, and has no leader to ask
+	return (isTransient(err) || behind) && !errors.Is(err, errGaveUp) // errGaveUp may wrap a retryable error, such as ErrDraining
 }
 
 // sleepBackoff waits, with exponential backoff, before a rejected watch is reopened.

@@ -164,3 +164,34 @@ func TestClientDoesNotMoveBackAndForth(t *testing.T) {
 		}
 	})
 }
+
+func TestMapSurvivesServerThatIsBehindItsCursor(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Servers: 3})
+		c.CreateStrong("jobs", 3)
+		first, behind := all[0], all[2]
+		m := client.NewMap(valueOf(c.Dial(nil, first, behind).Keyspace(t.Context(), "jobs")), "", nil)
+		defer m.Close()
+		put := func(key string) {
+			valueOf(valueOf(first.Node.Keyspace(t.Context(), "jobs")).Put(t.Context(), key, nil, nil))
+			nodetest.Await(t, "the map has the key, or has ended", func() bool {
+				_, found := m.Get(key)
+				return found || m.Err() != nil
+			})
+		}
+		behind.Stop()
+		put("before")
+		first.Stop()
+		all[1].Stop()
+		behind.Start()
+		nodetest.Settle(time.Minute)
+		first.Start()
+		all[1].Start()
+		nodetest.AwaitReady(t, all...)
+		put("after")
+		if err := m.Err(); err != nil {
+			t.Error(err)
+		}
+	})
+}

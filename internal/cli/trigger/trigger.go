@@ -113,6 +113,7 @@ func (t *Trigger) follow(ctx context.Context, changed chan<- struct{}) error {
 // outages are the errors that end without any action by the user of the watch.
 var outages = []error{
 	client.ErrUnavailable, client.ErrTimeout, context.DeadlineExceeded, client.ErrNoQuorum, client.ErrJoining, client.ErrDraining, client.ErrOverloaded,
+	client.ErrNotCaughtUp,
 }
 
 func isOutage(err error) bool {
