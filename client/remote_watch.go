@@ -137,7 +137,8 @@ var (
 
 // watchRetryable reports whether a watch that failed with err should be reopened.
 func watchRetryable(err error) bool {
-	behind := errors.Is(err, ErrNotCaughtUp) // the replica has not reached the cursor, and has no leader to ask
+	// A replica that has not reached the cursor, and has no leader to ask, returns ErrNotCaughtUp.
+	behind := errors.Is(err, ErrNotCaughtUp)
 	return (isTransient(err) || behind) && !errors.Is(err, errGaveUp) // errGaveUp may wrap a retryable error, such as ErrDraining
 }
 
@@ -245,7 +246,7 @@ func (w *remoteWatch) connect(ctx context.Context) error {
 			if c.isClosed() {
 				err = ErrClosed
 			}
-		} else if isOutage(err) {
+		} else if isOutage(err) || errors.Is(err, ErrNotCaughtUp) {
 			c.noteOutage(cn, &call)
 		}
 		return err
