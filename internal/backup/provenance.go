@@ -87,6 +87,9 @@ func (k *keyspaceRestore) needsProvenance(ctx context.Context, c *bulk.Conn, s *
 
 // supersede gives the keyspace the saved provenance, whose summary is s. The keyspace must have all saved keys.
 func (k *keyspaceRestore) supersede(ctx context.Context, c *bulk.Conn, s *provenance.Summary) error {
+	if len(s.Seen) == 0 && s.Horizon == 0 { // the saved keyspace was never written
+		return nil
+	}
 	switch needed, err := k.needsProvenance(ctx, c, s); {
 	case err != nil:
 		return fmt.Errorf("check for writes from before the restore: %w", err)

@@ -652,3 +652,14 @@ func TestOldNodeJoinsDuringRestore(t *testing.T) {
 		d.rejoin(m, staleWant)
 	})
 }
+
+func TestRestoreOfUnwrittenKeyspaceDoesNotWarn(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		if _, err := d.lost.Node.Keyspace(t.Context(), "ks"); err != nil {
+			t.Fatal(err)
+		}
+		d.converge()
+		d.survivor.Stop()
+		d.restore(save(t, d.lost), d.rebuild(), "")
+	})
+}
