@@ -49,9 +49,12 @@ func (r *faultRun) watchedMaps() *feature {
 			return nil
 		},
 		judgeCutOff: func(at *host) error {
-			for _, name := range r.featureSpaces() {
-				if _, stale := open[mapID{at, name}].Stale(); !stale {
-					return fmt.Errorf("the map of %s is not stale", name)
+			for id, m := range open {
+				if id.host != at || id.keyspace == stateSpace { // the node may be the only voter
+					continue
+				}
+				if _, stale := m.Stale(); !stale {
+					return fmt.Errorf("the map of %s is not stale", id.keyspace)
 				}
 			}
 			return nil
