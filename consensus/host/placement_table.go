@@ -63,9 +63,37 @@ func (h *Host) Create(ctx context.Context, s Spec) (e Entry, err error) {
 	return e, s.check(&e.Keyspace)
 }
 
+// A generation identifies one of the keyspaces that have had a name.
+type generation struct {
+	Keyspace string `json:"keyspace"`
+	Number   uint64 `json:"number"`
+}
+
 // Remove permanently removes a keyspace.
 func (h *Host) Remove(ctx context.Context, name string) (Entry, error) {
-	return changeEntry(ctx, h, callRemove, name)
+	known, _ := h.Entry(name)
+	e, err := h.removeGeneration(ctx, generation{name, known.Keyspace.Gen})
+	if !errors.Is(err, ErrConflict) || isUnknownOutcome(err) {
+		return e, err
+	}
+	entries, err := askTable[[]Entry](ctx, h, callEntries, nil) // this server's entry is outdated
+	if err != nil {
+		return Entry{}, err
+	}
+	if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Keyspace.Name == name }); i >= 0 {
+		known = entries[i]
+	}
+	return h.removeGeneration(ctx, generation{name, known.Keyspace.Gen})
+}
+
+// removeGeneration removes a keyspace, but not a later one with its name. An attempt that has timed
+// out may still arrive, after another attempt has succeeded and a client has created the keyspace again.
+func (h *Host) removeGeneration(ctx context.Context, g generation) (Entry, error) {
+	e, err := changeEntry(ctx, h, callRemoveGeneration, g)
+	if errors.Is(err, ErrInvalid) { // from a server of version 0.5 or earlier
+		return changeEntry(ctx, h, callRemove, g.Keyspace)
+	}
+	return e, err
 }
 
 // changeEntry sends a call that updates one placement entry, and passes the resulting
@@ -350,7 +378,8 @@ func (h *Host) awaitLeader(ctx context.Context, e Entry) error {
 	}
 }
 
-func (h *Host) removeKeyspace(ctx context.Context, name string) (Entry, error) {
+// removeKeyspace marks a keyspace as removed. If gen is not nil, the keyspace must have that generation.
+func (h *Host) removeKeyspace(ctx context.Context, name string, gen *uint64) (Entry, error) {
 	if strings.HasPrefix(name, "_") {
 		return Entry{}, fmt.Errorf("%w: %s is a system keyspace and cannot be removed", ErrInvalid, name)
 	}
@@ -359,6 +388,9 @@ func (h *Host) removeKeyspace(ctx context.Context, name string) (Entry, error) {
 			return placement.Keyspace{}, fmt.Errorf("%w: keyspace %s", ErrNotFound, name)
 		}
 		k := old.Keyspace
+		if gen != nil && *gen != k.Gen {
+			return k, fmt.Errorf("%w: keyspace %s was removed and created again meanwhile; repeat the request to remove the new one", ErrConflict, name)
+		}
 		k.Removed, k.Change = true, nil
 		return k, nil
 	})

@@ -41,6 +41,8 @@ const (
 	// Servers of version 0.2 also reject the following calls.
 	callReport    // nothing → report
 	callSetVoters // voterCount → Entry
+	// Servers of version 0.5 also reject the following call.
+	callRemoveGeneration // generation → Entry
 )
 
 // callInventory returns the server's inventory. Servers of version 0.2 and earlier refuse it as invalid.
@@ -177,7 +179,9 @@ func (h *Host) serve(ctx context.Context, kind calls.Kind, body []byte) ([]byte,
 	case callCreate:
 		return handleJSON(body, func(s Spec) (any, error) { return h.createWithEpoch(ctx, s) })
 	case callRemove:
-		return handleJSON(body, func(name string) (any, error) { return h.removeKeyspace(ctx, name) })
+		return handleJSON(body, func(name string) (any, error) { return h.removeKeyspace(ctx, name, nil) })
+	case callRemoveGeneration:
+		return handleJSON(body, func(g generation) (any, error) { return h.removeKeyspace(ctx, g.Keyspace, &g.Number) })
 	case callVoter:
 		return handleJSON(body, func(c voterChange) (any, error) { return h.changeVoter(ctx, c) })
 	case callSetVoters:
