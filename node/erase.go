@@ -121,11 +121,13 @@ func (n *Node) EraseKeyspace(ctx context.Context, name string) (client.Erasure, 
 // removeAndErase removes the keyspace of x. It records x first, so that no node saves a copy, and so
 // that a crash cannot leave the keyspace removed but not erased.
 func (n *Node) removeAndErase(ctx context.Context, x *system.Erasure) error {
+	// x replaces the record of an earlier attempt, whose removal may have taken effect.
+	repeated := slices.ContainsFunc(n.registry.Erasures(), func(old *system.Erasure) bool { return old.Destroys(x.Generation) })
 	if err := n.eraser.Record(ctx, x); err != nil {
 		return err
 	}
 	err := n.remove(ctx, x.Generation)
-	if err != nil && !errors.Is(err, client.ErrUnknownOutcome) {
+	if err != nil && !repeated && !errors.Is(err, client.ErrUnknownOutcome) {
 		return errors.Join(err, n.registry.DeleteErasure(context.WithoutCancel(ctx), x))
 	}
 	return err
