@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -34,6 +35,52 @@ func TestDelayedRemovalSparesTheNextKeyspace(t *testing.T) {
 		nodetest.Settle(10 * time.Second)
 		if _, err := ks.Get(t.Context(), "k", nil); err != nil {
 			t.Fatal(err)
+		}
+	})
+}
+
+func TestRemovalAtCutOffServerSparesTheNextKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Servers: 3})
+		c.CreateStrong("st", 3)
+		cutOff, other := all[0], all[1]
+		c.Net.Isolate(cutOff.Name())
+		nodetest.Settle(time.Minute)
+		ctx, late := within(t, 5*time.Minute), make(chan error)
+		go func() { late <- cutOff.Node.RemoveKeyspace(ctx, "st") }()
+		nodetest.Settle(time.Second)
+		spec := client.KeyspaceSpec{Name: "st", Mode: client.StrongMode}
+		if err := errors.Join(other.Node.RemoveKeyspace(ctx, "st"), other.Node.CreateKeyspace(ctx, spec)); err != nil {
+			t.Error(err)
+		}
+		c.Net.Heal()
+		if err := <-late; err == nil {
+			t.Error("the waiting removal has removed the new keyspace")
+		}
+	})
+}
+
+// The first attempt has an unknown outcome, and the second certainly fails.
+func TestFailedRepetitionKeepsTheErasure(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		c.CreateStrong("st", 1)
+		server, agent := all[0], all[1]
+		mustPut(t, open(t, agent, "st"), "k", "secret", nil)
+		c.Net.Block(testnet.Route{From: server.Name(), To: agent.Name()})
+		for attempt, wantUnknown := range []bool{true, false} {
+			_, err := agent.Node.EraseKeyspace(within(t, 10*time.Second), "st")
+			if err == nil || errors.Is(err, client.ErrUnknownOutcome) != wantUnknown {
+				t.Fatalf("attempt %d: got %v, want a failure with an unknown outcome = %t", attempt+1, err, wantUnknown)
+			}
+			nodetest.Settle(time.Minute)
+		}
+		c.Net.Heal()
+		nodetest.Settle(time.Minute)
+		if _, err := server.Node.Erasure(t.Context(), "st", ""); err != nil {
+			t.Error(err)
 		}
 	})
 }

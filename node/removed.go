@@ -72,7 +72,7 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 	var seen *crdt.Clock
 	if entry, _ := n.strong.Entry(base); n.strong.Exists(base) && !eventual {
 		if n.strong.Host() == nil { // the server that gets the call knows the period
-			err := n.admin.Remove(ctx, base)
+			err := n.admin.Remove(ctx, base, entry.Keyspace.Gen)
 			if err == nil {
 				n.removed.AwaitRecord(ctx, system.Generation{Name: base, Mode: client.ModeStrong, Number: entry.Keyspace.Gen})
 			}
@@ -137,7 +137,7 @@ func (n *Node) remove(ctx context.Context, g system.Generation) error {
 			return err
 		}
 	}
-	return n.admin.Remove(ctx, g.Name)
+	return n.admin.Remove(ctx, g.Name, g.Number)
 }
 
 // isRemoved reports whether this node knows that a keyspace has been removed.

@@ -27,7 +27,7 @@ func RemoveUpToDrop(n *Node, name string, f func()) (err error) {
 func RemoveAsVersion05(ctx context.Context, n *Node, name string) error {
 	e, _ := n.strong.Entry(name)
 	rm := client.RemovedKeyspace{Name: name, Mode: client.ModeStrong, Generation: e.Keyspace.Gen, At: time.Now(), Until: time.Now().Add(time.Hour)}
-	return errors.Join(n.registry.PutRemoval(ctx, &rm, true), n.admin.Remove(ctx, name))
+	return errors.Join(n.registry.PutRemoval(ctx, &rm, true), n.admin.Remove(ctx, name, rm.Generation))
 }
 
 // TakeRemoved offers n a file of the removal rm, as the given node would, after recording that removal.

@@ -69,29 +69,24 @@ type generation struct {
 	Number   uint64 `json:"number"`
 }
 
-// Remove permanently removes a keyspace.
+// Remove permanently removes whichever keyspace has the name when a server executes the request.
+// Prefer [RemoveGeneration].
 func (h *Host) Remove(ctx context.Context, name string) (Entry, error) {
-	known, _ := h.Entry(name)
-	e, err := h.removeGeneration(ctx, generation{name, known.Keyspace.Gen})
-	if !errors.Is(err, ErrConflict) || isUnknownOutcome(err) {
-		return e, err
-	}
-	entries, err := askTable[[]Entry](ctx, h, callEntries, nil) // this server's entry is outdated
-	if err != nil {
-		return Entry{}, err
-	}
-	if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Keyspace.Name == name }); i >= 0 {
-		known = entries[i]
-	}
-	return h.removeGeneration(ctx, generation{name, known.Keyspace.Gen})
+	return changeEntry(ctx, h, callRemove, name)
 }
 
-// removeGeneration removes a keyspace, but not a later one with its name. An attempt that has timed
-// out may still arrive, after another attempt has succeeded and a client has created the keyspace again.
-func (h *Host) removeGeneration(ctx context.Context, g generation) (Entry, error) {
-	e, err := changeEntry(ctx, h, callRemoveGeneration, g)
-	if errors.Is(err, ErrInvalid) { // from a server of version 0.5 or earlier
-		return changeEntry(ctx, h, callRemove, g.Keyspace)
+// RemoveGeneration permanently removes a keyspace, or fails with ErrConflict if a later one has its name. An attempt
+// that has timed out may still arrive, after another attempt has succeeded and a client has created the keyspace again.
+func RemoveGeneration(ctx context.Context, h *Host, name string, gen uint64) (Entry, error) {
+	e, err := tryTableServers(ctx, h, func(ctx context.Context, node string) (Entry, error) {
+		e, err := ask[Entry](ctx, h, node, callRemoveGeneration, generation{name, gen})
+		if errors.Is(err, ErrInvalid) { // a server of version 0.5 or earlier cannot check the generation
+			return ask[Entry](ctx, h, node, callRemove, name)
+		}
+		return e, err
+	})
+	if err == nil {
+		h.Learn(e)
 	}
 	return e, err
 }
@@ -109,14 +104,19 @@ func changeEntry(ctx context.Context, h *Host, kind calls.Kind, body any) (Entry
 // askTable sends a call to a server that has a replica of the placement table,
 // preferring this server. While no such server can serve it, askTable retries with
 // backoff until ctx is done.
-func askTable[T any](ctx context.Context, h *Host, kind calls.Kind, body any) (answer T, err error) {
+func askTable[T any](ctx context.Context, h *Host, kind calls.Kind, body any) (T, error) {
+	return tryTableServers(ctx, h, func(ctx context.Context, node string) (T, error) { return ask[T](ctx, h, node, kind, body) })
+}
+
+// tryTableServers is like askTable, but calls try for each attempt.
+func tryTableServers[T any](ctx context.Context, h *Host, try func(ctx context.Context, node string) (T, error)) (answer T, err error) {
 	maybeApplied := false // an earlier attempt may have taken effect
 	var delay time.Duration
 	for {
 		err = ErrNotReady
 		for _, node := range h.systemServers() {
 			attempt, cancel := context.WithTimeout(ctx, memberTimeout)
-			answer, err = ask[T](attempt, h, node, kind, body)
+			answer, err = try(attempt, node)
 			cancel()
 			switch {
 			case err == nil:

@@ -270,7 +270,7 @@ func ask[T any](ctx context.Context, h *Host, node string, kind calls.Kind, body
 
 // isRetryable reports whether a call to the placement table that failed with err may be
 // sent to another server. That includes unknown outcomes, because every such call is
-// safe to repeat.
+// safe to repeat. An earlier attempt may still arrive after the repetition, though; see RemoveGeneration.
 func isRetryable(err error) bool {
 	return errors.Is(err, calls.ErrNotSent) || errors.Is(err, ErrNotReady) || errors.Is(err, group.ErrNotApplied) || isUnknownOutcome(err)
 }

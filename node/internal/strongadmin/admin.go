@@ -161,10 +161,11 @@ func (a *Admin) announce(ctx context.Context, name string) error {
 	return nil
 }
 
-// Remove permanently removes a strong keyspace.
-func (a *Admin) Remove(ctx context.Context, name string) error {
+// Remove permanently removes the strong keyspace with a name and generation. If this node is not
+// a server, the server that receives the request chooses the generation.
+func (a *Admin) Remove(ctx context.Context, name string, gen uint64) error {
 	return a.run(ctx, func(h *host.Host) error {
-		e, err := h.Remove(ctx, name)
+		e, err := host.RemoveGeneration(ctx, h, name, gen)
 		if err == nil {
 			a.cfg.Strong.Learn(e)
 		}
