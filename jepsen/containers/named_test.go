@@ -239,8 +239,8 @@ func testGuard(t *testing.T, named, shared, namedPeer, sharedPeer *container) {
 	h := named.host
 	h.run("sh", "-ec", vpnScript, "50")
 	leaks := func(text string) int64 {
-		_, readable := h.site.capture(text)
-		_, ended := h.site.capture(marker)
+		counts := h.site.captureEach(text, marker)
+		readable, ended := &counts[0], &counts[1]
 		send := func(from netlab.Namespace, to netip.Addr, text string) {
 			conn := listenUDP(t, from, ":0")
 			defer conn.Close()

@@ -244,25 +244,35 @@ func (f *flow) awaitSilence(t testing.TB) (last time.Time) {
 
 // capture counts the packets on the site's switch, and those among them that contain text.
 func (s *site) capture(text string) (all, matching *atomic.Int64) {
+	counts := s.captureEach("", text)
+	return &counts[0], &counts[1]
+}
+
+// captureEach counts the packets that contain each text. One goroutine reads them in order, so a
+// count that includes a packet shows that all earlier packets have been counted.
+func (s *site) captureEach(texts ...string) []atomic.Int64 {
 	const everyProtocol = unix.ETH_P_ALL << 8 // in network byte order
 	var fd int
 	must(s.t, s.sw.Do(func() (err error) {
 		fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, everyProtocol)
 		return err
 	}))
-	f, all, matching := os.NewFile(uintptr(fd), "capture"), new(atomic.Int64), new(atomic.Int64)
+	f, counts := os.NewFile(uintptr(fd), "capture"), make([]atomic.Int64, len(texts))
 	s.t.Cleanup(func() { f.Close() })
 	go func() {
-		for buf := make([]byte, 1<<16); ; all.Add(1) {
+		for buf := make([]byte, 1<<16); ; {
 			n, err := f.Read(buf)
 			if err != nil {
 				return
-			} else if bytes.Contains(buf[:n], []byte(text)) {
-				matching.Add(1)
+			}
+			for i, text := range texts {
+				if bytes.Contains(buf[:n], []byte(text)) {
+					counts[i].Add(1)
+				}
 			}
 		}
 	}()
-	return all, matching
+	return counts
 }
 
 // A connection between two engines' containers survives a switch to WireGuard, and back.
