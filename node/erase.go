@@ -102,6 +102,9 @@ func (n *Node) checkMayAskMembers() error {
 // EraseKeyspace removes a keyspace so that it cannot be restored, and erases all its values; see
 // [client.Client.EraseKeyspace].
 func (n *Node) EraseKeyspace(ctx context.Context, name string) (client.Erasure, error) {
+	if err := n.admin.Refresh(ctx, name); err != nil {
+		return client.Erasure{}, err
+	}
 	g, removed, err := n.eraser.Current(name)
 	if err = cmp.Or(n.checkMayAskMembers(), err); err != nil {
 		return client.Erasure{}, err

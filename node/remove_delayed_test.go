@@ -39,24 +39,33 @@ func TestDelayedRemovalSparesTheNextKeyspace(t *testing.T) {
 	})
 }
 
-func TestRemovalAtCutOffServerSparesTheNextKeyspace(t *testing.T) {
+// The server has missed that the keyspace was removed and created again.
+func TestRemovalAtOutdatedServerCanBeUndone(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
 		all := c.Form(nodetest.Shape{Servers: 3})
 		c.CreateStrong("st", 3)
-		cutOff, other := all[0], all[1]
-		c.Net.Isolate(cutOff.Name())
+		outdated, other := all[0], all[1]
+		c.Net.Isolate(outdated.Name())
 		nodetest.Settle(time.Minute)
-		ctx, late := within(t, 5*time.Minute), make(chan error)
-		go func() { late <- cutOff.Node.RemoveKeyspace(ctx, "st") }()
-		nodetest.Settle(time.Second)
-		spec := client.KeyspaceSpec{Name: "st", Mode: client.StrongMode}
+		ctx, spec := within(t, 10*time.Minute), client.KeyspaceSpec{Name: "st", Mode: client.StrongMode}
 		if err := errors.Join(other.Node.RemoveKeyspace(ctx, "st"), other.Node.CreateKeyspace(ctx, spec)); err != nil {
-			t.Error(err)
+			t.Fatal(err)
+		}
+		mustPut(t, open(t, other, "st"), "k", "1", nil)
+		if err := outdated.Node.RemoveKeyspace(within(t, 10*time.Second), "st"); !errors.Is(err, client.ErrNoQuorum) {
+			t.Fatalf("in the partition: got %v, want %v", err, client.ErrNoQuorum)
 		}
 		c.Net.Heal()
-		if err := <-late; err == nil {
-			t.Error("the waiting removal has removed the new keyspace")
+		if err := outdated.Node.RemoveKeyspace(ctx, "st"); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Settle(time.Minute)
+		if _, err := other.Node.RestoreKeyspace(ctx, "st", nil); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := open(t, other, "st").Get(ctx, "k", nil); err != nil {
+			t.Fatal(err)
 		}
 	})
 }

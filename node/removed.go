@@ -67,6 +67,9 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 	if err := system.CheckUserName(base); err != nil {
 		return err
 	}
+	if err := n.admin.Refresh(ctx, name); err != nil { // the records below name a generation
+		return err
+	}
 	rm := client.RemovedKeyspace{Name: base, Mode: client.ModeEventual, At: n.cfg.now(), Node: n.cfg.Name}
 	var period time.Duration
 	var seen *crdt.Clock

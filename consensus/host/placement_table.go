@@ -91,6 +91,26 @@ func RemoveGeneration(ctx context.Context, h *Host, name string, gen uint64) (En
 	return e, err
 }
 
+// ReadEntry returns the entry of a keyspace from a linearizable read of the placement table, whereas [Host.Entry]
+// may be outdated. The entry may be marked as removed.
+func ReadEntry(ctx context.Context, h *Host, name string) (Entry, error) {
+	all, err := tryTableServers(ctx, h, func(ctx context.Context, node string) ([]Entry, error) {
+		all, err := ask[[]Entry](ctx, h, node, callEntries, nil)
+		if isUnknownOutcome(err) { // a read has no effect
+			err = fmt.Errorf("%w: server %s did not answer", ErrNotReady, node)
+		}
+		return all, err
+	})
+	if err != nil {
+		return Entry{}, err
+	}
+	i := slices.IndexFunc(all, func(e Entry) bool { return e.Keyspace.Name == name })
+	if i < 0 {
+		return Entry{}, fmt.Errorf("%w: keyspace %s", ErrNotFound, name)
+	}
+	return h.learnAndMerge(all[i]), nil
+}
+
 // changeEntry sends a call that updates one placement entry, and passes the resulting
 // entry to Learn.
 func changeEntry(ctx context.Context, h *Host, kind calls.Kind, body any) (Entry, error) {

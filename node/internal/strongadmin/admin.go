@@ -161,6 +161,25 @@ func (a *Admin) announce(ctx context.Context, name string) error {
 	return nil
 }
 
+// Refresh brings a server's placement entry of a strong keyspace up to date, which needs a quorum. It does
+// nothing on other nodes, and for other names.
+func (a *Admin) Refresh(ctx context.Context, name string) error {
+	if a.cfg.Strong.Host() == nil || !a.cfg.Strong.Exists(name) {
+		return nil
+	}
+	return a.run(ctx, func(h *host.Host) error {
+		e, err := host.ReadEntry(ctx, h, name)
+		if err != nil {
+			return err
+		}
+		a.cfg.Strong.Learn(e)
+		if e.Keyspace.Removed { // the caller must not turn to an eventual keyspace that has the name
+			return fmt.Errorf("%w: keyspace %s", host.ErrNotFound, name)
+		}
+		return nil
+	}, nil)
+}
+
 // Remove permanently removes the strong keyspace with a name and generation. If this node is not
 // a server, the server that receives the request chooses the generation.
 func (a *Admin) Remove(ctx context.Context, name string, gen uint64) error {
