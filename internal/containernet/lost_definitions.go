@@ -79,30 +79,59 @@ func (d *daemon) readDefinitions(ctx context.Context, self Host) (stored, lost [
 			lost = append(lost, Definition{Name: b.Name, Range: self.Named.Range, Internal: slices.Contains(self.Policy.Internal, b.Name)})
 		}
 	}
-	lost, err = d.withoutDeleted(ctx, lost)
+	lost, err = d.withoutDeleted(ctx, self, lost)
 	return stored, lost, err
 }
 
 // withoutDeleted removes the definitions whose deletion is in the keyspace's history. An undo, a
 // rollback or an exact restore reverts the host's record too, but deletes a definition on purpose.
-func (d *daemon) withoutDeleted(ctx context.Context, missing []Definition) ([]Definition, error) {
+func (d *daemon) withoutDeleted(ctx context.Context, self Host, missing []Definition) ([]Definition, error) {
 	if len(missing) == 0 {
 		return nil, nil
 	}
 	if err := wait.Sleep(ctx, historyLag); err != nil {
 		return nil, err
 	}
+	definitions, err := d.pastChanges(ctx, definitionPrefix)
+	if err != nil {
+		return nil, err
+	} else if len(definitions) == 0 {
+		return missing, nil
+	}
+	records, err := d.pastChanges(ctx, hostPrefix+self.Name)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(missing, func(def Definition) bool {
+		deletes := func(c client.PastChange) bool { return c.Key == definitionPrefix+def.Name && c.New == nil }
+		return slices.ContainsFunc(definitions, deletes) && hadBinding(records, self, def.Name)
+	}), nil
+}
+
+// hadBinding reports whether a past record of self had its current binding of a network. If none had, the
+// history is older than the network, and a deletion in it concerns an earlier network with that name.
+func hadBinding(records []client.PastChange, self Host, network string) bool {
+	current, _ := self.Named.find(network)
+	return slices.ContainsFunc(records, func(c client.PastChange) bool {
+		if c.Key != hostPrefix+self.Name || c.Old == nil {
+			return false
+		}
+		past, ok := decodeHost(client.Entry{Key: c.Key, Value: c.Old.Value})
+		return ok && past.Named.Epoch >= current.Since
+	})
+}
+
+// pastChanges returns the latest changes of the keys with a prefix, or none if there is no history.
+func (d *daemon) pastChanges(ctx context.Context, prefix string) ([]client.PastChange, error) {
 	since := &client.PastOptions{Moment: client.Moment{Ago: maxDeletionAge}}
-	past, err := reply.Document[client.Past](d.Agent.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: HostsKeyspace, Key: definitionPrefix, Past: since}))
+	past, err := reply.Document[client.Past](d.Agent.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: HostsKeyspace, Key: prefix, Past: since}))
 	if err != nil && (temporary(err) || ctx.Err() != nil) {
 		return nil, fmt.Errorf("read the history of the networks: %w", err)
 	}
 	if err != nil {
 		d.Logger.Warn("cannot read the history of the networks; assuming that a restore has lost the missing ones", "err", err)
 	}
-	return slices.DeleteFunc(missing, func(def Definition) bool {
-		return slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return c.Key == definitionPrefix+def.Name && c.New == nil })
-	}), nil
+	return past.Changes, nil
 }
 
 // confirmRemoval reports whether a network that d.definitions lacks was removed, and not lost.

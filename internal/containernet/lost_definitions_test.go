@@ -222,3 +222,26 @@ func TestExactRestoreRemovesNewerNetworks(t *testing.T) {
 		awaitNetworks(t, hosts)
 	})
 }
+
+// The outdated disk has the deletion of an earlier network with the same name.
+func TestOutdatedAgentKeepsRecreatedNetwork(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		hosts := newHosts(t, c, nodetest.Shape{Servers: 1})
+		h := hosts[0]
+		h.join()
+		awaitAgreement(t, h)
+		must(t, h.create("shop"))
+		awaitNetworks(t, hosts, "shop")
+		must(t, h.removeNetwork("shop"))
+		nodetest.Settle(time.Minute)
+		snapshot := h.Disk.Snapshot()
+		must(t, h.create("shop"))
+		awaitNetworks(t, hosts, "shop")
+		nodetest.Settle(time.Second)
+		h.powerOff()
+		h.Disk.RollBack(snapshot)
+		h.run()
+		nodetest.Settle(time.Minute)
+		awaitNetworks(t, hosts, "shop")
+	})
+}
