@@ -86,7 +86,7 @@ type Bridge interface {
 func (d *daemon) followRuntime(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	listing, names, allNames := d.askers.listing, make(chan struct{}, 1), make(chan struct{}, 1)
+	listing, names, allNames, gateways := d.askers.listing, make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	ready := sync.OnceFunc(func() { d.Ready(d.self()) })
 	wg.Go(func() { // syncNetworks has a timeout for each network
 		repeat(ctx, d.networks, runtimeInterval, func(context.Context) error { return d.syncNetworks(ctx, ready) })
@@ -96,10 +96,12 @@ func (d *daemon) followRuntime(ctx context.Context) {
 		repeat(ctx, listing, runtimeInterval, func(ctx context.Context) error {
 			defer wait.Notify(names)
 			defer wait.Notify(allNames)
+			defer wait.Notify(gateways)
 			return d.listContainers(ctx)
 		})
 	})
 	wg.Go(func() { repeat(ctx, allNames, auditInterval, d.listNames) }) // stopped containers must not delay the running ones
+	wg.Go(func() { repeat(ctx, gateways, auditInterval, d.repairGateways) })
 	recheck := time.AfterFunc(runtimeInterval, func() { wait.Notify(names) })
 	defer recheck.Stop()
 	wg.Go(func() {
@@ -154,6 +156,14 @@ func (d *daemon) listInternalSubnets(ctx context.Context) error {
 	if err == nil {
 		d.askers.setInternalSubnets(subnets)
 	}
+	return err
+}
+
+func (d *daemon) repairGateways(ctx context.Context) (err error) {
+	if _, answered := d.askers.listed(); answered { // listContainers reports a runtime that is down
+		err = d.Runtime.RepairGateways(ctx, d.self())
+	}
+	d.report(ctx, "Swarm gateways", err)
 	return err
 }
 

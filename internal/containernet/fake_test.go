@@ -225,6 +225,8 @@ func (r *fakeRuntime) Names(context.Context, []Segment) (names NetworkNames, err
 	return names, nil
 }
 
+func (r *fakeRuntime) RepairGateways(context.Context, Host) error { return nil }
+
 func (r *fakeRuntime) InternalSubnets(context.Context) ([]netip.Prefix, error) { return nil, nil }
 
 func (r *fakeRuntime) Containers(context.Context, Host) (containers []Container, err error) {

@@ -88,6 +88,8 @@ type Runtime interface {
 	Names(ctx context.Context, segments []Segment) (NetworkNames, error)
 	// InternalSubnets lists the subnets of the runtime's own networks that do not lead to the outside.
 	InternalSubnets(ctx context.Context) ([]netip.Prefix, error)
+	// RepairGateways keeps the outside reachable for the containers that are on a Swarm overlay and an internal segment of h.
+	RepairGateways(ctx context.Context, h Host) error
 	// Watch calls changed once it is watching, and whenever the network or its containers
 	// may have changed. It returns when ctx is done or the runtime stops.
 	Watch(ctx context.Context, changed func()) error

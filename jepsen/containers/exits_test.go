@@ -124,6 +124,7 @@ func TestMovedDefaultRouteYields(t *testing.T) {
 func TestInternalNetwork(t *testing.T) {
 	a, b := newPair(t, containernet.Docker, containernet.Podman)
 	testInternalNetwork(t, a, b)
+	testInternalNetworkBesideSwarm(t, a)
 }
 
 func TestInternalNetworkWithCurrentEngines(t *testing.T) {
@@ -141,6 +142,7 @@ func TestInternalNetworkWithCurrentEngines(t *testing.T) {
 	}
 	awaitHealthy(t, a, b)
 	testInternalNetwork(t, a, b)
+	testInternalNetworkBesideSwarm(t, a)
 }
 
 // The network back sorts first, so the engines give it the default route. The host a has Docker.
@@ -194,4 +196,36 @@ func testInternalNetwork(t *testing.T, a, b *host) {
 		a.awaitPing("web", "outside.test", pingReplied)
 		a.dialFrom(gateway, 81)
 	}
+}
+
+// Docker takes a container off docker_gwbridge when it joins a bridge network. The host has the internal network back.
+func testInternalNetworkBesideSwarm(t *testing.T, h *host) {
+	h.run("sh", "-ec", "docker swarm init --advertise-addr $0; docker network create -d overlay --attachable old", h.addr.String())
+	h.awaitSwarm(h)
+	h.runScript("moving", "nc -ll -p 80 -e cat", "--network", "old", "-p", "82:80")
+	h.runScript("staying", idle, "--network", "old") // or Docker removes the overlay from the host during a restart
+	h.runScript("manual", idle, "--network", "back")
+	h.run("docker", "network", "connect", "docker_gwbridge", "manual")
+	awaitNetworks := func(container, want string) {
+		t.Helper()
+		h.awaitOutput("["+want+" ]", "docker", "inspect", "-f", "[{{range $name, $_ := .NetworkSettings.Networks}}{{$name}} {{end}}]", container)
+	}
+	for _, step := range []struct{ command, networks string }{
+		{"network connect back", "back docker_gwbridge old"},
+		{"restart", "back docker_gwbridge old"},
+		{"network disconnect back", "old"},
+		{"network connect back", "back docker_gwbridge old"},
+	} {
+		h.run("sh", "-ec", "docker $0 moving", step.command)
+		awaitNetworks("moving", step.networks)
+		h.awaitPing("moving", "outside.test", pingReplied)
+		h.dialFrom(gateway, 82)
+	}
+	h.run("docker", "network", "disconnect", "old", "moving")
+	awaitNetworks("moving", "back")
+	h.awaitLookup("moving", "outside.test", "NXDOMAIN")
+	if arrives(t, h.adopt("moving", "back").ns, h.site.outside, gateway) {
+		t.Error("the container still reaches the outside")
+	}
+	awaitNetworks("manual", "back docker_gwbridge")
 }

@@ -60,17 +60,50 @@ func TestPublishedUDPPortAnswers(t *testing.T) {
 	h.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", h.addr.String(), "-p", "udp", "--dport", "9000", "-j", "DNAT", "--to", front.addr.String()+":5000")
 	h.startDaemon()
 	h.in(back.ns).awaitOutput("32765", "ip", "rule")
-	client, err := h.site.outside.DialContext(t.Context(), "udp4", h.addr.String()+":9000")
-	must(t, err)
-	defer client.Close()
-	deadline, buf := time.Now().Add(awaitTimeout), make([]byte, 16)
-	must(t, errors.Join(server.SetDeadline(deadline), client.SetDeadline(deadline)))
-	_, err = client.Write([]byte("ping"))
-	must(t, err)
-	n, from, err := server.ReadFrom(buf)
-	must(t, err)
-	_, err = server.WriteTo(buf[:n], from)
-	must(t, err)
-	_, err = client.Read(buf)
-	must(t, err)
+	client := listenUDP(t, h.site.outside, ":5002")
+	await(t, func() error {
+		return exchangeUDP(client, server, netip.AddrPortFrom(gateway, 5002), netip.AddrPortFrom(h.addr, 9000))
+	})
+}
+
+// The port is published on an internal network, and sends its first packet before the daemon runs.
+func TestPublishedUDPPortSendsFirst(t *testing.T) {
+	h, back, _ := newTwoLegged(t, "--internal")
+	inside, confined := h.in(back.ns), h.endpointAt("back", back.addr.Next())
+	inside.run("sh", "-ec", "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter; iptables -t nat -A OUTPUT -d 127.0.0.11 -j DNAT --to 127.0.0.1") // Docker's resolver enables conntrack
+	h.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", h.addr.String(), "-p", "udp", "--dport", "5000", "-j", "DNAT", "--to", back.addr.String()+":5000")
+	port, peer, client := listenUDP(t, back.ns, ":5000"), listenUDP(t, h.site.outside, ":5001"), listenUDP(t, h.site.outside, ":5002")
+	public, peerAddr := netip.AddrPortFrom(h.addr, 5000), netip.AddrPortFrom(gateway, 5001)
+	if exchangeUDP(port, peer, public, peerAddr) == nil {
+		t.Fatal("a packet has left the internal network")
+	}
+	h.startDaemon()
+	await(t, func() error { return exchangeUDP(port, peer, public, peerAddr) })
+	await(t, func() error { return exchangeUDP(client, port, netip.AddrPortFrom(gateway, 5002), public) })
+	if !arrives(t, back.ns, confined.ns, confined.addr) || arrives(t, confined.ns, h.site.outside, gateway) {
+		t.Error("a neighbor on the internal network is unreachable, or reaches the outside")
+	}
+	inside.run("ip", "link", "del", "eth1")
+	await(t, func() error {
+		return inside.fails(1, "", "sh", "-c", "(ip rule; iptables-save) | grep -e fwmark -e MESHKV")
+	})
+}
+
+// exchangeUDP sends a request and a reply, and checks the address at which each side sees the other.
+func exchangeUDP(client, server net.PacketConn, clientAddr, serverAddr netip.AddrPort) error {
+	send := func(from, to net.PacketConn, source, destination netip.AddrPort) error {
+		_, err := from.WriteTo([]byte("x"), net.UDPAddrFromAddrPort(destination))
+		if err = errors.Join(err, to.SetReadDeadline(time.Now().Add(time.Second))); err != nil {
+			return err
+		}
+		_, got, err := to.ReadFrom(make([]byte, 1))
+		if err == nil && got.String() != source.String() {
+			err = fmt.Errorf("got a packet from %v, want %v", got, source)
+		}
+		return err
+	}
+	if err := send(client, server, clientAddr, serverAddr); err != nil {
+		return err
+	}
+	return send(server, client, serverAddr, clientAddr)
 }

@@ -37,7 +37,8 @@ type networkSettings struct {
 		NetworkID  string
 		IPAddress  string
 		IPAMConfig struct{ IPv4Address string }
-		Aliases    []string // not in the list of containers
+		Aliases    []string          // not in the list of containers
+		DriverOpts map[string]string // likewise
 	}
 }
 

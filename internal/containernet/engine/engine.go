@@ -147,11 +147,13 @@ func (e *engine) call(ctx context.Context, method, path string, body, result any
 }
 
 type network struct {
-	ID     string
-	Scope  string
-	Name   string
-	IPAM   struct{ Config []struct{ Subnet string } }
-	Labels map[string]string
+	ID       string
+	Scope    string
+	Name     string
+	Driver   string
+	Internal bool
+	IPAM     struct{ Config []struct{ Subnet string } }
+	Labels   map[string]string
 }
 
 // network returns the engine's network with that name, or nil.

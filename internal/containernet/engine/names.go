@@ -76,10 +76,7 @@ func (e *engine) namesOf(ctx context.Context, l listedContainer) (map[string][]s
 }
 
 func (e *engine) InternalSubnets(ctx context.Context) (subnets []netip.Prefix, err error) {
-	var networks []struct {
-		network
-		Internal bool
-	}
+	var networks []network
 	err = e.call(ctx, "GET", "/networks", nil, &networks)
 	for _, n := range networks {
 		for _, config := range n.IPAM.Config {

@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"fmt"
+	"math"
 	"net/netip"
 	"os"
 	"slices"
@@ -20,7 +21,7 @@ import (
 // match only the published ports and the resolver, so the container's own connections always follow its default route.
 const (
 	destinationPriority = 32763 // looks up the table of the source address, for destinations that have a specific route
-	specificPriority    = 32764 // looks up the main table, without its default route
+	specificPriority    = 32764 // looks up the main table, without its default route unless the packet has outboundMark
 	sourcePriority      = 32765 // looks up the table of the source address
 )
 
@@ -33,6 +34,8 @@ type sourceRule struct {
 	to    netip.Prefix // optional
 	ports portRange    // the source ports; optional
 	table int
+
+	outbound bool // it matches only packets with outboundMark
 }
 
 // specificRule is the rule with specificPriority.
@@ -46,6 +49,12 @@ func (r sourceRule) netlink() *netlink.Rule {
 		return n
 	}
 	n.Priority, n.Src = sourcePriority, vxlan.IPNet(netip.PrefixFrom(r.from, 32))
+	if r.outbound {
+		n.Priority, n.Mark = specificPriority, outboundMark
+	}
+	if r.from.IsUnspecified() { // WireGuard, which marks its packets, chooses the source address of its replies
+		n.Mask = new(uint32(math.MaxUint32))
+	}
 	if r.to.IsValid() {
 		n.Priority, n.Dst = destinationPriority, vxlan.IPNet(r.to)
 	}
@@ -67,6 +76,8 @@ func listSourceRules() (own []sourceRule, supported bool, err error) {
 	for _, r := range rules {
 		switch {
 		case r.Protocol != unix.RTPROT_KERNEL:
+		case r.Priority == specificPriority && r.Src != nil:
+			own = append(own, sourceRule{from: addrOf(r.Src.IP), table: r.Table, outbound: true})
 		case r.Priority == specificPriority:
 			own = append(own, specificRule)
 		case r.Src != nil && (r.Priority == destinationPriority && r.Dst != nil || r.Priority == sourcePriority && r.Sport != nil):
@@ -113,18 +124,25 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 		if len(without(stalled, have)) > 0 {
 			p.add(func() error { return os.WriteFile(dynamicAddrSysctl, []byte("1"), 0) })
 		}
-		want = slices.Concat(want, replyRules(e, netip.Prefix{}, published, have), unboundReplyRules(e, published, have), stalled)
+		want = slices.Concat(want, replyRules(e, netip.Prefix{}, published, have), unboundReplyRules(e, published, have), outboundRules(e, published, have), stalled)
 	}
 	if len(want) > 0 {
 		want = slices.Insert(want, 0, specificRule)
 	}
+	have, haveOutbound := splitOutbound(have)
+	want, wantOutbound := splitOutbound(want)
+	p.replaceRules(have, want)
+	p.replaceOutbound(haveOutbound, wantOutbound, published) // last, because it needs more kernel modules
+	return nil
+}
+
+func (p *exitPlan) replaceRules(have, want []sourceRule) {
 	for _, r := range without(want, have) {
 		p.add(func() error { return netlink.RuleAdd(r.netlink()) })
 	}
 	for _, r := range slices.Backward(without(have, want)) { // specificRule must outlast the others
 		p.add(func() error { return netlink.RuleDel(r.netlink()) })
 	}
-	return nil
 }
 
 // table returns the container's routing table whose default route leads through e.
@@ -140,7 +158,7 @@ func replyRules(e exit, clients netip.Prefix, published publishedPorts, current 
 		})
 	}
 	for _, r := range portRanges(ports) {
-		rules = append(rules, sourceRule{e.addr, clients, r, e.table()})
+		rules = append(rules, sourceRule{from: e.addr, to: clients, ports: r, table: e.table()})
 	}
 	return rules
 }
