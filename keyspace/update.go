@@ -24,7 +24,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	for i := range changes {
 		c := &changes[i]
 		if n := len(c.Value); n > MaxValueBytes {
-			return client.Version{}, fmt.Errorf("%w: a value must be at most %d bytes, got %d", client.ErrTooLarge, MaxValueBytes, n)
+			return client.Version{}, errValueTooLarge(n)
 		}
 		if opts.Override {
 			continue

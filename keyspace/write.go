@@ -25,7 +25,7 @@ func (k *Keyspace) Put(ctx context.Context, key string, value []byte, o *client.
 	case opts.TTL < 0:
 		return client.Version{}, fmt.Errorf("%w: TTL must not be negative, got %s", client.ErrBadRequest, opts.TTL)
 	case len(value) > MaxValueBytes:
-		return client.Version{}, fmt.Errorf("%w: a value must be at most %d bytes, got %d", client.ErrTooLarge, MaxValueBytes, len(value))
+		return client.Version{}, errValueTooLarge(len(value))
 	}
 	if err := client.CheckKey(key); err != nil {
 		return client.Version{}, err
@@ -221,3 +221,7 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 // syncs reports whether Env.Sync applies to a keyspace. The service catalog is exempt, so that check results
 // do not depend on the disk: a node publishes its records again at every start.
 func (e *Env) syncs(name string) bool { return e.Sync && name != client.ServicesKeyspace }
+
+func errValueTooLarge(size int) error {
+	return fmt.Errorf("%w: a value must be at most %d bytes, got %d; split it, or use a strong keyspace, which accepts larger values", client.ErrTooLarge, MaxValueBytes, size)
+}

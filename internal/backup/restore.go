@@ -116,6 +116,13 @@ func isCompressed(input io.ReaderAt) bool {
 	return textfile.IsCompressed(start[:n])
 }
 
+func isTar(input io.ReaderAt) bool {
+	const magic, offset = "ustar", 257
+	found := make([]byte, len(magic))
+	n, _ := input.ReadAt(found, offset) // the file may be shorter
+	return string(found[:n]) == magic
+}
+
 // verify is like [Read], but its errors name the input and tell the user what to do.
 func verify(input io.ReaderAt, name string) (*File, error) {
 	f, err := Read(input)
@@ -127,6 +134,8 @@ func verify(input io.ReaderAt, name string) (*File, error) {
 		return nil, fmt.Errorf("%s is corrupt, and nothing was changed: %s; use another copy, or an earlier backup", name, display.Printable(corrupt.Error()))
 	case errors.Is(err, ErrFormat) && isCompressed(input):
 		return nil, fmt.Errorf("%s: %w, but a compressed file; if it holds a backup, decompress it first, or pipe it in, as in: zcat FILE | meshkv restore -", name, err)
+	case errors.Is(err, ErrFormat) && isTar(input):
+		return nil, fmt.Errorf("%s: %w, but a tar archive; if it holds a backup, extract it first with: tar xf FILE", name, err)
 	case errors.Is(err, ErrFormat):
 		return nil, fmt.Errorf("%s: %w; use 'meshkv import' for exports and files from other tools", name, err)
 	case err != nil:

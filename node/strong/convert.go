@@ -149,7 +149,7 @@ const (
 func CheckValue(value []byte, level func(nodes ...string) int) error {
 	switch n := len(value); {
 	case n > MaxValueBytes:
-		return fmt.Errorf("%w: a value must be at most %d bytes, got %d", client.ErrTooLarge, MaxValueBytes, n)
+		return fmt.Errorf("%w: a value must be at most %d bytes, got %d; split it over several keys", client.ErrTooLarge, MaxValueBytes, n)
 	case n > FirstValueBytes && level() < protocol.StrongLimits:
 		return fmt.Errorf("%w: a value must be at most %d bytes until all nodes of the cluster run this version, got %d", client.ErrTooLarge, FirstValueBytes, n)
 	}

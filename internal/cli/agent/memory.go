@@ -31,7 +31,7 @@ func parseMaxMemory(text string) (int64, error) {
 		return 0, usererr.Usagef("--max-memory %q: write a size such as 512MiB or 2GiB, or 'none'", display.Printable(text))
 	}
 	if n < minMemory {
-		return 0, usererr.Usagef("--max-memory %q: a node needs at least %d MiB", display.Printable(text), minMemory>>20)
+		return 0, usererr.Usagef("--max-memory %q: a node needs at least %d MiB, and a number without a unit means bytes; write a size such as 512MiB", display.Printable(text), minMemory>>20)
 	}
 	return int64(n), nil
 }

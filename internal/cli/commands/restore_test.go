@@ -427,6 +427,7 @@ func TestRestoreRecognizesCompressedFile(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
 		s.expect("restore "+writeFile(t, "\x1f\x8b\x08 and the rest of a gzip file"), codeError, "a compressed file.*zcat FILE")
+		s.expect("restore "+writeFile(t, strings.Repeat("x", 257)+"ustar"), codeError, "a tar archive.*tar xf FILE")
 	})
 }
 

@@ -51,6 +51,26 @@ func TestCommandStartsAsIfDirectly(t *testing.T) {
 	}
 }
 
+func TestScriptThatCannotStart(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"#!/bin/sh\r\ntrue\r\n": "Windows line endings",
+		"#! /no/python -u\n":    `needs the interpreter "/no/python"`,
+		"true\n":                "must start with a line such as #!/bin/sh",
+	} {
+		script := filepath.Join(t.TempDir(), "job")
+		syscall.ForkLock.RLock() // a child that inherits the open file would cause ETXTBSY
+		err := os.WriteFile(script, []byte(text), 0o700)
+		syscall.ForkLock.RUnlock()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := startLocked(t, "lock", "locks/a", "--", script).wait(); r.code != codeError || !strings.Contains(r.stderr, want) {
+			t.Errorf("%q: got %+v, want %q", text, r, want)
+		}
+	}
+}
+
 func TestWrapperReapsOrphansAsInit(t *testing.T) {
 	t.Parallel()
 	asInit := &syscall.SysProcAttr{

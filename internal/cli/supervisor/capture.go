@@ -45,7 +45,7 @@ func CaptureTo(ctx context.Context, args []string, out io.Writer, adjust func(*e
 	runtime.LockOSThread() // the parent-death signal fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
-		return 0, err
+		return 0, explainStart(cmd.Path, err)
 	}
 	group := processGroup{id: cmd.Process.Pid}
 	if noDog == nil {

@@ -79,6 +79,7 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 		return 0, context.Cause(ctx)
 	}
 	cmd := exec.Command(o.Args[0], o.Args[1:]...)
+	path := cmd.Path // a gate replaces it
 	cmd.Env = append(os.Environ(), o.Env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = o.Stdin, o.Stdout, o.Stderr
 	cmd.SysProcAttr = childAttributes()
@@ -116,7 +117,7 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 		}
 	}()
 	if err := <-started; err != nil {
-		return 0, fmt.Errorf("start the command: %w", err)
+		return 0, fmt.Errorf("start the command: %w", explainStart(path, err))
 	}
 	if dog != nil {
 		if err := dog.watch(cmd.Process.Pid); err != nil {
@@ -166,7 +167,7 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 				err = fmt.Errorf("wait for the command: %w", err)
 			} else if gate != nil {
 				if err := gate.failure(); err != nil {
-					return 0, fmt.Errorf("start the command: %w", err)
+					return 0, fmt.Errorf("start the command: %w", explainStart(path, err))
 				}
 			}
 			code = shellExitCode(status)
