@@ -70,6 +70,36 @@ func TestRemovalAtOutdatedServerCanBeUndone(t *testing.T) {
 	})
 }
 
+// The server has missed either the removal of the keyspace, or that it was created again.
+func TestErasureAtOutdatedServer(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		all := c.Form(nodetest.Shape{Servers: 3})
+		c.CreateStrong("st", 3)
+		spare := c.Start(node.Config{Name: "spare", Server: true, Join: []string{all[0].JoinAddr(false)}})
+		nodetest.AwaitReady(t, c.Machines()...)
+		ctx, other := within(t, 10*time.Minute), all[1].Node
+		for i, missed := range []func() error{
+			func() error { return other.RemoveKeyspace(ctx, "st") },
+			func() error {
+				return other.CreateKeyspace(ctx, client.KeyspaceSpec{Name: "st", Mode: client.StrongMode})
+			},
+		} {
+			c.Net.Isolate(spare.Name())
+			nodetest.Settle(time.Minute)
+			err := missed()
+			c.Net.Heal()
+			if _, erased := spare.Node.EraseKeyspace(ctx, "st"); err != nil || erased != nil {
+				t.Fatalf("change %d: %v; erasure: %v", i, err, erased)
+			}
+			nodetest.Settle(time.Minute)
+			if _, err := other.StrongInfo(ctx, "st"); !errors.Is(err, client.ErrNotFound) {
+				t.Fatalf("change %d: got %v, want no keyspace after the erasure", i, err)
+			}
+		}
+	})
+}
+
 // The first attempt has an unknown outcome, and the second certainly fails.
 func TestFailedRepetitionKeepsTheErasure(t *testing.T) {
 	t.Parallel()

@@ -161,23 +161,35 @@ func (a *Admin) announce(ctx context.Context, name string) error {
 	return nil
 }
 
-// Refresh brings a server's placement entry of a strong keyspace up to date, which needs a quorum. It does
-// nothing on other nodes, and for other names.
+// removedRefreshTimeout limits Refresh for a removed keyspace, which can be erased without a quorum.
+const removedRefreshTimeout = time.Second
+
+// Refresh brings a server's placement entry of a strong keyspace up to date. Without a quorum, it fails
+// unless the keyspace is known as removed. It does nothing on other nodes, and for other names.
 func (a *Admin) Refresh(ctx context.Context, name string) error {
-	if a.cfg.Strong.Host() == nil || !a.cfg.Strong.Exists(name) {
+	cached, known := a.cfg.Strong.Entry(name)
+	if !known || a.cfg.Strong.Host() == nil || a.cfg.Strong.IsEventual(name) {
 		return nil
 	}
-	return a.run(ctx, func(h *host.Host) error {
+	if cached.Keyspace.Removed {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, removedRefreshTimeout)
+		defer cancel()
+	}
+	err := a.run(ctx, func(h *host.Host) error {
 		e, err := host.ReadEntry(ctx, h, name)
-		if err != nil {
-			return err
+		if err == nil {
+			a.cfg.Strong.Learn(e)
 		}
-		a.cfg.Strong.Learn(e)
-		if e.Keyspace.Removed { // the caller must not turn to an eventual keyspace that has the name
-			return fmt.Errorf("%w: keyspace %s", host.ErrNotFound, name)
-		}
-		return nil
+		return err
 	}, nil)
+	switch {
+	case a.cfg.Strong.IsEventual(name): // the caller did not mean that keyspace
+		return fmt.Errorf("%w: the strong keyspace %s has already been removed, and an eventual one has its name", client.ErrNotFound, name)
+	case !a.cfg.Strong.Exists(name):
+		return nil
+	}
+	return err
 }
 
 // Remove permanently removes the strong keyspace with a name and generation. If this node is not
