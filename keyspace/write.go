@@ -223,5 +223,5 @@ func (k *Keyspace) commit(ctx context.Context, now time.Time, c concern, change 
 func (e *Env) syncs(name string) bool { return e.Sync && name != client.ServicesKeyspace }
 
 func errValueTooLarge(size int) error {
-	return fmt.Errorf("%w: a value must be at most %d bytes, got %d; split it, or use a strong keyspace, which accepts larger values", client.ErrTooLarge, MaxValueBytes, size)
+	return fmt.Errorf("%w: a value must be at most %d bytes, got %d; split it, or use a strong keyspace, which accepts up to 1.5 MiB", client.ErrTooLarge, MaxValueBytes, size)
 }

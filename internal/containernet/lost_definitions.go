@@ -92,46 +92,48 @@ func (d *daemon) withoutDeleted(ctx context.Context, self Host, missing []Defini
 	if err := wait.Sleep(ctx, historyLag); err != nil {
 		return nil, err
 	}
-	definitions, err := d.pastChanges(ctx, definitionPrefix)
-	if err != nil {
-		return nil, err
-	} else if len(definitions) == 0 {
-		return missing, nil
-	}
-	records, err := d.pastChanges(ctx, hostPrefix+self.Name)
-	if err != nil {
-		return nil, err
-	}
-	return slices.DeleteFunc(missing, func(def Definition) bool {
-		deletes := func(c client.PastChange) bool { return c.Key == definitionPrefix+def.Name && c.New == nil }
-		return slices.ContainsFunc(definitions, deletes) && hadBinding(records, self, def.Name)
-	}), nil
-}
-
-// hadBinding reports whether a past record of self had its current binding of a network. If none had, the
-// history is older than the network, and a deletion in it concerns an earlier network with that name.
-func hadBinding(records []client.PastChange, self Host, network string) bool {
-	current, _ := self.Named.find(network)
-	return slices.ContainsFunc(records, func(c client.PastChange) bool {
-		if c.Key != hostPrefix+self.Name || c.Old == nil {
-			return false
+	var lost []Definition
+	for _, def := range missing {
+		binding, _ := self.Named.find(def.Name)
+		deleted, err := d.historyHas(ctx, definitionPrefix+def.Name, func(c client.PastChange) bool { return c.New == nil })
+		if deleted { // in a history that ends before the binding, that was an earlier network with the name
+			deleted, err = d.historyHas(ctx, hostPrefix+self.Name, func(c client.PastChange) bool { return epochBefore(c) >= binding.Since })
 		}
-		past, ok := decodeHost(client.Entry{Key: c.Key, Value: c.Old.Value})
-		return ok && past.Named.Epoch >= current.Since
-	})
+		if err != nil {
+			return nil, err
+		}
+		if !deleted {
+			lost = append(lost, def)
+		}
+	}
+	return lost, nil
 }
 
-// pastChanges returns the latest changes of the keys with a prefix, or none if there is no history.
-func (d *daemon) pastChanges(ctx context.Context, prefix string) ([]client.PastChange, error) {
-	since := &client.PastOptions{Moment: client.Moment{Ago: maxDeletionAge}}
-	past, err := reply.Document[client.Past](d.Agent.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: HostsKeyspace, Key: prefix, Past: since}))
-	if err != nil && (temporary(err) || ctx.Err() != nil) {
-		return nil, fmt.Errorf("read the history of the networks: %w", err)
+// epochBefore returns the epoch that a host's record had before a change, or 0.
+func epochBefore(c client.PastChange) uint64 {
+	if c.Old == nil {
+		return 0
 	}
-	if err != nil {
-		d.Logger.Warn("cannot read the history of the networks; assuming that a restore has lost the missing ones", "err", err)
+	h, _ := decodeHost(client.Entry{Key: c.Key, Value: c.Old.Value})
+	return h.Named.Epoch
+}
+
+// historyHas reports whether the history has a matching change of a key.
+func (d *daemon) historyHas(ctx context.Context, key string, match func(client.PastChange) bool) (bool, error) {
+	for page := (client.PastOptions{Moment: client.Moment{Ago: maxDeletionAge}}); ; {
+		past, err := reply.Document[client.Past](d.Agent.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: HostsKeyspace, Key: key, Past: &page}))
+		if err != nil && (temporary(err) || ctx.Err() != nil) {
+			return false, fmt.Errorf("read the history of the networks: %w", err)
+		}
+		if err != nil {
+			d.Logger.Warn("cannot read the history of the networks; assuming that a restore has lost the missing ones", "err", err)
+		}
+		found := slices.ContainsFunc(past.Changes, func(c client.PastChange) bool { return c.Key == key && match(c) })
+		if found || past.Next == "" {
+			return found, nil
+		}
+		page.Cursor = past.Next
 	}
-	return past.Changes, nil
 }
 
 // confirmRemoval reports whether a network that d.definitions lacks was removed, and not lost.

@@ -14,7 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/oserr"
 )
 
-// shebang matches the first line of a script, up to its interpreter. The kernel takes a carriage return for a part of the path.
+// shebang matches the first line of a script, up to its interpreter. The kernel treats a carriage return as part of the path.
 var shebang = regexp.MustCompile(`^#![ \t]*(/[^ \t\n]*)[ \t\n]`)
 
 // CheckInterpreter returns an error if path is a script whose interpreter does not exist.

@@ -28,8 +28,8 @@ func (e *engine) RepairGateways(ctx context.Context, h containernet.Host) error 
 	}
 	listed, err := e.list(ctx)
 	for _, l := range listed {
-		needed := l.needsGateway(networks, h.Segments())
-		if slices.Contains(stoppedStates, l.State) && (needed || l.onSwarm()) { // a worker lists only the overlays that are in use
+		needed, known := l.needsGateway(networks, h.Segments())
+		if !known || needed && l.State != "running" {
 			continue
 		}
 		if failed := e.repairGateway(ctx, l, needed); failed != nil && !errors.Is(failed, errNotFound) { // unless it has just been removed
@@ -39,32 +39,26 @@ func (e *engine) RepairGateways(ctx context.Context, h containernet.Host) error 
 	return err
 }
 
-// needsGateway reports whether the container is on an internal segment, and only overlays entitle it to reach the outside.
-func (l listedContainer) needsGateway(networks []network, segments []containernet.Segment) bool {
-	var onInternal, onOverlay bool
-	for _, n := range networks {
-		if _, joined := l.NetworkSettings.Networks[n.Name]; !joined || n.Internal || n.Name == gatewayNetwork {
-			continue
+// needsGateway reports whether the container is on an internal segment, and all its networks that lead outside are
+// overlays. That is unknown if one of its networks is not listed, as an overlay that is not in use on a worker.
+func (l listedContainer) needsGateway(networks []network, segments []containernet.Segment) (needed, known bool) {
+	var onInternal, onOverlay, onOther bool
+	for name := range l.NetworkSettings.Networks {
+		i := slices.IndexFunc(networks, func(n network) bool { return n.Name == name || n.ID == name })
+		if i < 0 {
+			return false, false
 		}
-		switch {
+		switch n := networks[i]; {
+		case n.Internal || n.Name == gatewayNetwork:
 		case n.Driver == "overlay":
 			onOverlay = true
 		case n.Labels[ownerLabel] != "" && slices.ContainsFunc(segments, func(s containernet.Segment) bool { return s.Internal && s.Name == n.Name }):
 			onInternal = true
 		default:
-			return false
+			onOther = true
 		}
 	}
-	return onInternal && onOverlay
-}
-
-func (l listedContainer) onSwarm() bool {
-	for _, endpoint := range l.NetworkSettings.Networks {
-		if len(endpoint.NetworkID) == swarmIDLength {
-			return true
-		}
-	}
-	return false
+	return onInternal && onOverlay && !onOther, true
 }
 
 func (e *engine) repairGateway(ctx context.Context, l listedContainer, needed bool) error {

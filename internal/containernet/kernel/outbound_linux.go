@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -45,7 +46,15 @@ func (p *exitPlan) replaceOutbound(have, want []sourceRule, published publishedP
 	}
 	p.add(func() error { return markOutbound(want) })
 	p.replaceRules(have, want)
-	p.add(func() error { return forgetOutbound(published) })
+	p.add(func() error {
+		err := forgetOutbound(published)
+		if err != nil {
+			var undo exitPlan // so that the next pass retries
+			undo.replaceRules(want, have)
+			err = errors.Join(fmt.Errorf("delete tracked connections: %w", err), undo.apply())
+		}
+		return err
+	})
 }
 
 // markOutbound makes the iptables rules of the current namespace match the outbound rules.

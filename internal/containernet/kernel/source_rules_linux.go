@@ -36,6 +36,7 @@ type sourceRule struct {
 	table int
 
 	outbound bool // it matches only packets with outboundMark
+	unmarked bool // it matches only packets without any mark
 }
 
 // specificRule is the rule with specificPriority.
@@ -52,7 +53,7 @@ func (r sourceRule) netlink() *netlink.Rule {
 	if r.outbound {
 		n.Priority, n.Mark = specificPriority, outboundMark
 	}
-	if r.from.IsUnspecified() { // WireGuard, which marks its packets, chooses the source address of its replies
+	if r.unmarked {
 		n.Mask = new(uint32(math.MaxUint32))
 	}
 	if r.to.IsValid() {
@@ -81,7 +82,7 @@ func listSourceRules() (own []sourceRule, supported bool, err error) {
 		case r.Priority == specificPriority:
 			own = append(own, specificRule)
 		case r.Src != nil && (r.Priority == destinationPriority && r.Dst != nil || r.Priority == sourcePriority && r.Sport != nil):
-			found := sourceRule{from: addrOf(r.Src.IP), table: r.Table}
+			found := sourceRule{from: addrOf(r.Src.IP), table: r.Table, unmarked: r.Mask != nil}
 			if r.Dst != nil {
 				found.to = vxlan.Prefix(r.Dst)
 			}
@@ -172,7 +173,8 @@ func unboundReplyRules(e exit, published publishedPorts, current []sourceRule) (
 	}
 	ports = slices.DeleteFunc(slices.Clone(ports), func(p containernet.Port) bool { return !isUDP(p) || published.elsewhere(e.addr, p) })
 	for _, r := range portRanges(ports) {
-		rules = append(rules, sourceRule{from: netip.IPv4Unspecified(), ports: r, table: e.table()})
+		// WireGuard's own mark excludes outboundMark. It chooses the source address of its replies.
+		rules = append(rules, sourceRule{from: netip.IPv4Unspecified(), ports: r, table: e.table(), unmarked: e.internal})
 	}
 	return rules
 }
