@@ -2,7 +2,6 @@ package kernel
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -23,17 +22,6 @@ const outboundMark = 7949
 // validMarkSysctl makes a strict reverse path filter take the mark of a reply into account.
 const validMarkSysctl = "/proc/sys/net/ipv4/conf/all/src_valid_mark"
 
-// outboundRules returns the routing rule for the marked flows of e, if e needs one. While the ports are unknown,
-// it keeps the current rule.
-func outboundRules(e exit, published publishedPorts, current []sourceRule) []sourceRule {
-	rule := sourceRule{from: e.addr, table: unix.RT_TABLE_MAIN, outbound: true}
-	ports, known := published[e.addr]
-	if e.own && e.internal && slices.ContainsFunc(ports, isUDP) || !known && slices.Contains(current, rule) {
-		return []sourceRule{rule}
-	}
-	return nil
-}
-
 func splitOutbound(rules []sourceRule) (others, outbound []sourceRule) {
 	others = slices.DeleteFunc(slices.Clone(rules), func(r sourceRule) bool { return r.outbound })
 	return others, without(rules, others)
@@ -45,16 +33,9 @@ func (p *exitPlan) replaceOutbound(have, want []sourceRule, published publishedP
 		return
 	}
 	p.add(func() error { return markOutbound(want) })
+	p.add(func() error { return forgetOutbound(published) }) // frees the ports at the address of the default route
 	p.replaceRules(have, want)
-	p.add(func() error {
-		err := forgetOutbound(published)
-		if err != nil {
-			var undo exitPlan // so that the next pass retries
-			undo.replaceRules(want, have)
-			err = errors.Join(fmt.Errorf("delete tracked connections: %w", err), undo.apply())
-		}
-		return err
-	})
+	p.add(func() error { return forgetOutbound(published) }) // for the flows that have started meanwhile
 }
 
 // markOutbound makes the iptables rules of the current namespace match the outbound rules.
@@ -87,11 +68,12 @@ func forgetOutbound(published publishedPorts) error {
 	return err
 }
 
-// An outboundFilter matches the flows from any address of a container, and one of its published UDP ports.
+// An outboundFilter matches the flows from any address of a container, and one of its published UDP ports, unless they are masqueraded.
 type outboundFilter publishedPorts
 
 func (f outboundFilter) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	source, port := addrOf(flow.Forward.SrcIP), containernet.Port{Protocol: "udp", Number: flow.Forward.SrcPort}
 	ports, local := f[source]
-	return local && flow.Forward.Protocol == unix.IPPROTO_UDP && (slices.Contains(ports, port) || publishedPorts(f).elsewhere(source, port))
+	masqueraded := addrOf(flow.Reverse.DstIP) != source
+	return local && !masqueraded && flow.Forward.Protocol == unix.IPPROTO_UDP && (slices.Contains(ports, port) || publishedPorts(f).elsewhere(source, port))
 }

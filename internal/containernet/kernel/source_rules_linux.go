@@ -125,7 +125,11 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 		if len(without(stalled, have)) > 0 {
 			p.add(func() error { return os.WriteFile(dynamicAddrSysctl, []byte("1"), 0) })
 		}
-		want = slices.Concat(want, replyRules(e, netip.Prefix{}, published, have), unboundReplyRules(e, published, have), outboundRules(e, published, have), stalled)
+		unbound := unboundReplyRules(e, published, have)
+		if len(unbound) > 0 && e.own && e.internal {
+			want = append(want, sourceRule{from: e.addr, table: unix.RT_TABLE_MAIN, outbound: true})
+		}
+		want = slices.Concat(want, replyRules(e, netip.Prefix{}, published, have), unbound, stalled)
 	}
 	if len(want) > 0 {
 		want = slices.Insert(want, 0, specificRule)
