@@ -3,6 +3,7 @@ package client
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -73,7 +74,7 @@ func ParseVerb(name string) (Verb, error) {
 	if v := slices.Index(verbNames[:], name); v > 0 {
 		return Verb(v), nil
 	}
-	return 0, fmt.Errorf("%w: unknown verb %q", ErrBadRequest, name)
+	return 0, fmt.Errorf("%w: unknown verb %q; the verbs are %s", ErrBadRequest, name, strings.Join(verbNames[1:], ", "))
 }
 
 // A Change is one step of [Keyspace.Update]. Only the fields that its [Verb] uses may

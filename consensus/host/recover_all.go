@@ -161,7 +161,7 @@ func (h *Host) lostGroups(s census) (lost []LostGroup, err error) {
 }
 
 func silentAdvice(name string, servers []string) string {
-	return fmt.Sprintf("%s may not need recovery: there is no answer from %s, but the cluster has not declared that server failed. Repair the network, or stop that server and retry",
+	return fmt.Sprintf("%s may not need recovery: there is no answer from %s, but the cluster has not declared that server failed. Repair the network, or stop that server and retry once 'meshkv members' shows it as failed",
 		name, strings.Join(servers, ", "))
 }
 

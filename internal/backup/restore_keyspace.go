@@ -53,7 +53,7 @@ func (k *keyspaceRestore) state(ctx context.Context) (string, error) {
 		return StateNew, nil
 	}
 	if mode := string(k.target.Mode()); mode != k.part.Keyspace.Mode {
-		return "", fmt.Errorf("%w: the keyspace is %s here, but %s in the backup; remove the existing keyspace, or exclude it with %s",
+		return "", fmt.Errorf("%w: the keyspace is %s here, but %s in the backup; restore it under an unused name, remove the existing keyspace, or exclude it with %s",
 			client.ErrConflict, mode, k.part.Keyspace.Mode, k.opts.Names.Keyspaces)
 	}
 	for _, err := range k.target.Keyspace.List(ctx, "", &client.ListOptions{Limit: 1, KeysOnly: true}) {

@@ -149,7 +149,7 @@ func routeOf(method, path string) (*call, error) {
 	c := &call{route: &noRoute}
 	rest, ok := strings.CutPrefix(path, "/v1/")
 	if !ok {
-		return c, fmt.Errorf("%w: no such path; the API is under /v1/ and the web UI is at /ui/", client.ErrNotFound)
+		return c, fmt.Errorf("%w: no such path; the API is under /v1/ and the web UI is at /ui/; the health probes are /livez and /readyz", client.ErrNotFound)
 	}
 	first, _, _ := strings.Cut(rest, "/")
 	// The variable found is the pattern that matches the path. The variable like is the

@@ -5,7 +5,7 @@ import "errors"
 // Fixes that several packages attach to their errors.
 const (
 	// CopyAccessToken is the fix for an access token that cannot be parsed.
-	CopyAccessToken = "copy the whole token, which starts with mkvt_ (a join token does not work here); 'meshkv token NAME' on a server issues a new one"
+	CopyAccessToken = "copy the whole token, which starts with mkvt_ (a join token does not work here), or pass its file with --token-file; 'meshkv token NAME' on a server issues a new one"
 	// SecurePackagedService follows a message that advises the agent's flags --init and --join.
 	SecurePackagedService = "for the packaged service, run 'sudo meshkv init' or 'sudo meshkv join TOKEN@HOST' instead of passing --init or --join"
 )

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -44,7 +45,7 @@ func Line(err error, in Invocation) string {
 	}
 	fix, own := usererr.Fix(err)
 	if !own {
-		fix = cmp.Or(forConnection(err), forCause(err), forClass(err, in.Command))
+		fix = cmp.Or(forConnection(err), forCommand(err, in.Command), forCause(err), forClass(err, in.Command))
 	}
 	if fix != "" {
 		return line + "; " + fix
@@ -149,7 +150,7 @@ func forClass(err error, command string) string {
 	case errors.Is(err, client.ErrUnknownOutcome):
 		return unknownOutcome
 	case errors.Is(err, client.ErrNoQuorum):
-		return "a majority of the keyspace's voters is needed: 'meshkv voters KEYSPACE' lists them"
+		return "a majority of the keyspace's voters is needed: 'meshkv voters KEYSPACE' lists them; start or reconnect those that are down, or run 'meshkv doctor'"
 	case errors.Is(err, client.ErrNeedsStrong):
 		return "'meshkv keyspace create KEYSPACE --mode strong' creates one"
 	case errors.Is(err, client.ErrFull):
@@ -171,6 +172,8 @@ func forClass(err error, command string) string {
 		return "'meshkv pool KS/POOL ls' lists the blocks and their allocation tokens"
 	case errors.As(err, new(*client.ConflictError)):
 		return "'meshkv get KS/KEY -o json' prints the current value and version"
+	case errors.Is(err, client.ErrNotHeld) && slices.Contains([]string{"put", "del", "cas"}, command):
+		return "acquire the lock again; 'meshkv locks ls' shows its holder"
 	case errors.Is(err, client.ErrWrongType):
 		return "'meshkv ls KS/KEY' shows the type"
 	case errors.Is(err, client.ErrNotFound):
@@ -182,6 +185,7 @@ func forClass(err error, command string) string {
 const (
 	listKeys      = "'meshkv ls KEYSPACE' lists the keys"
 	listKeyspaces = "'meshkv keyspace ls' lists the keyspaces"
+	createBounded = "'meshkv bounded create KS/KEY VALUE' creates one, and " + listKeys
 	listMembers   = "'meshkv members' lists the nodes"
 )
 
@@ -192,6 +196,7 @@ var listings = map[string]string{
 	"map": listKeys, "flag": listKeys, "log": listKeys, "bounded": listKeys,
 	"keyspace": listKeyspaces, "export": listKeyspaces, "backup": listKeyspaces, "digest": listKeyspaces,
 	"force-leave": listMembers, "decommission": listMembers, "bounded transfer": listMembers,
+	"bounded add":      createBounded,
 	"voters":           "only strong keyspaces and servers have voters; " + listKeyspaces + ", and " + listMembers,
 	"keyspace restore": "'meshkv keyspace ls --removed' lists the removed keyspaces",
 	"token":            "'meshkv token' lists the clients",
@@ -208,7 +213,7 @@ func forMissing(err error, command string) string {
 	parent, _, _ := strings.Cut(command, " ")
 	noKeyspace := errors.Is(err, client.ErrNoKeyspace) || oldmessage.NoKeyspace.In(oldmessage.FromNode(err))
 	if noKeyspace && command != "keyspace restore" {
-		return listKeyspaces
+		return listKeyspaces + ", or with --removed, those that can be restored"
 	}
 	return cmp.Or(listings[command], listings[parent])
 }

@@ -41,7 +41,7 @@ func TestAdviceDependsOnValues(t *testing.T) {
 		{syscall.ENOSPC, "free some space, or choose a path on another disk"},
 		{usererr.Usagef("--file: %w", syscall.EROFS), "choose a path on a writable file system"},
 		{usererr.WithFix(syscall.ENOENT, "try another"), "try another"},
-		{client.ErrNoKeyspace, listKeyspaces},
+		{client.ErrNoKeyspace, listKeyspaces + ", or with --removed, those that can be restored"},
 		{unreachable(&net.DNSError{}), "check the host name in --addr or MESHKV_ADDR"},
 		{unreachable(syscall.EHOSTUNREACH), "check the address in --addr or MESHKV_ADDR, and the firewalls on the way"},
 	} {

@@ -7,12 +7,14 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"runtime"
 	"slices"
 	"strconv"
 	"syscall"
 
 	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/setting"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -47,6 +49,8 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	if err := s.resolveInterfaces(); err != nil {
 		return warnings, append(errs, err) // the remaining checks would look up the interface in DNS
 	}
+
+	errs = append(errs, s.checkSharedPorts()...)
 
 	// Remove the invalid settings that validate has already reported, so that
 	// node.Check does not report them again.
@@ -112,3 +116,27 @@ type standIn struct {
 }
 
 func (l standIn) Addr() net.Addr { return l.addr }
+
+// checkSharedPorts finds the listeners that would take each other's port. Check opens only one at a time.
+func (s *Settings) checkSharedPorts() (errs []error) {
+	type listener struct{ flag, host string }
+	byPort := map[string][]listener{}
+	wildcard := func(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+	for _, flag := range s.listenAddrs() {
+		for _, addr := range splitAddrs(*flag.value) {
+			host, port, err := net.SplitHostPort(addr)
+			if err != nil || port == "0" || port == "" {
+				continue
+			}
+			for _, other := range byPort[port] {
+				// Other systems let a specific address share the port of a wildcard.
+				overlaps := host == other.host || runtime.GOOS == "linux" && (wildcard(host) || wildcard(other.host))
+				if overlaps && other.flag != flag.name {
+					errs = append(errs, usererr.Usagef("--%s and --%s both use port %s; give each its own", other.flag, flag.name, port))
+				}
+			}
+			byPort[port] = append(byPort[port], listener{flag.name, host})
+		}
+	}
+	return errs
+}

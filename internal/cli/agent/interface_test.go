@@ -44,3 +44,13 @@ func TestPreferredIP(t *testing.T) {
 		}
 	}
 }
+
+func TestListenersNeedTheirOwnPorts(t *testing.T) {
+	for consul, want := range map[string]int{"": 0, "127.0.0.1:0": 0, "127.0.0.2:7950": 0, "127.0.0.1:8500, 127.0.0.1:7950": 1} {
+		s := Settings{Bind: "127.0.0.1:7950", HTTP: "127.0.0.1:0"}
+		s.Consul.Addr = consul
+		if got := s.checkSharedPorts(); len(got) != want {
+			t.Errorf("--consul %q: got %v, want %d errors", consul, got, want)
+		}
+	}
+}

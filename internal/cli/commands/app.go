@@ -222,8 +222,11 @@ func applyEnv(flags *pflag.FlagSet, env func(string) (string, bool)) (errs []err
 			v = strings.ReplaceAll(v, "\n@", "@")
 			if err := flags.Set(f.Name, v); err != nil {
 				usage := f.Usage
-				if f.Value.Type() == "duration" {
+				switch f.Value.Type() {
+				case "duration":
 					usage = advice.Duration(v)
+				case "bool":
+					usage = "use true or false"
 				}
 				errs = append(errs, usererr.Usagef("%s: %q is not a valid value for --%s (%s)", envName(f.Name), v, f.Name, usage))
 			}
@@ -244,6 +247,9 @@ func flagHint(cmd *cobra.Command, err error) string {
 	}
 	if cmd.CommandPath() == "meshkv get" && slices.Contains([]string{"recurse", "recursive", "prefix", "keys"}, typed) {
 		return "'meshkv ls KS/PREFIX' lists the keys under a prefix, with their values; "
+	}
+	if cmd.CommandPath() == "meshkv keyspace set" && typed == "quota" {
+		return "only 'meshkv keyspace create' sets the quota of a strong keyspace, so export the keys and import them into a new one; "
 	}
 	if typed == formatJSON || typed == formatRaw {
 		return "did you mean -o " + typed + "? "
@@ -276,6 +282,8 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		switch {
 		case len(args) < len(names):
 			return usererr.Usagef("%s is missing: usage: %s", names[len(args)], cmd.UseLine())
+		case len(args) > len(names) && strings.ContainsAny(cmd.Use, "<>"):
+			return usererr.Usagef("unexpected argument %q (for a file, use the shell's redirection): usage: %s", args[len(names)], cmd.UseLine())
 		case len(args) > len(names):
 			return usererr.Usagef("unexpected argument %q (quote values that contain spaces): usage: %s", args[len(names)], cmd.UseLine())
 		}

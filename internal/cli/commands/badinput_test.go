@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // Every invalid input produces one line on stderr that names the problem, and the
@@ -131,5 +133,22 @@ func TestUnreachableSeed(t *testing.T) {
 		if r.code != codeTimeout || !strings.Contains(r.stderr, seed) || strings.Count(r.stderr, "\n") != 1 {
 			t.Errorf("wait: got %+v, want %d and a line that names %s", r, codeTimeout, seed)
 		}
+	})
+}
+
+func TestAdviceSuitsTheCommand(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}
+		s.do("put config/a 1", "keyspace create locks --mode strong")
+		s.expect("get config/a --revision 2", codeError, "--at TIME")
+		s.expect("keyspace check config", codeError, "meshkv diff")
+		s.expect("keyspace freeze locks", codeError, "write permissions")
+		s.expect("keyspace set locks --quota 4GiB", codeUsage, "only 'meshkv keyspace create'")
+		s.expect("keyspace set config --schema {}", codeUsage, "path of a file")
+		s.expect("import keys.jsonl config", codeUsage, "order of the arguments")
+		s.expect("export config keys.jsonl", codeUsage, "redirection")
+		s.expect("history config", codeUsage, "--since")
+		s.expect("bounded add config/none 1", codeNotFound, "meshkv bounded create")
+		s.expect("put locks/a b --guard 99:held", codeConflict, "acquire the lock again")
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/usererr"
@@ -95,5 +96,9 @@ func (e *childExit) Error() string { return fmt.Sprintf("the command exited with
 
 // errNoCommand reports that meshkv cannot run the command that the user has named.
 func errNoCommand(name string) error {
-	return usererr.WithFix(usererr.Usagef("%s: command not found, or not executable", name), "check the command's name, its permissions and PATH")
+	fix := "check the command's name, its permissions and PATH"
+	if strings.Contains(name, " ") {
+		fix += "; for a whole command line, remove the quotes, or use sh -c '...'"
+	}
+	return usererr.WithFix(usererr.Usagef("%s: command not found, or not executable", name), fix)
 }

@@ -179,6 +179,9 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 	if args[0] == "rollback" && !cmd.HasParent() {
 		hint = "did you mean 'meshkv keyspace rollback' for keys, or 'meshkv files rollback' for a push? "
 	}
+	if cmd.CommandPath() == "meshkv set" && strings.Contains(args[0], "/") {
+		hint = "to store a value, use 'meshkv put'; "
+	}
 	list := cmd.CommandPath() + " --help"
 	if !cmd.HasParent() {
 		list = "meshkv help --all"

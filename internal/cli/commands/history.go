@@ -51,7 +51,7 @@ func (a *app) historyCommand() *cobra.Command {
 			}
 			keyspace, key, err := keypath.Parse(args[0])
 			if err != nil {
-				return err
+				return usererr.WithFix(err, "for a whole keyspace, add --since, as in --since 1h")
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
 				if !cmd.Flags().Changed("revision") {

@@ -107,7 +107,7 @@ func numberOf(f float64) json.Number {
 func parseHCL(text []byte) (element, error) {
 	file, err := parser.ParseDontErrorOnDuplicateKeys(text)
 	if at := new(parser.PosError); errors.As(err, &at) {
-		return element{}, &lineError{at.Pos.Line, at.Err}
+		return element{}, &lineError{at.Pos.Line, fmt.Errorf("%w; the file must be JSON or HCL, with strings in double quotes", at.Err)}
 	} else if err != nil {
 		return element{}, &lineError{1 + bytes.Count(bytes.TrimSpace(text), []byte("\n")), err}
 	}

@@ -89,7 +89,7 @@ func (o *kvOp) hasForeignSession() bool {
 func (o *kvOp) failure(status program.Status) string {
 	switch {
 	case status == program.NoSession: // Patroni matches the first two words
-		return fmt.Sprintf("invalid session %.40q: it has expired or was destroyed; create a new one", o.Session)
+		return fmt.Sprintf("invalid session %.40q: it has expired or was destroyed, or never existed; create a new one", o.Session)
 	case status == program.Delayed:
 		return fmt.Sprintf("key %q is in the lock delay of its previous holder", o.Key)
 	case o.Verb == "lock":

@@ -2,6 +2,7 @@ package body
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -129,7 +130,7 @@ func Explain(text []byte, err error) error {
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
 		return errors.New("unexpected end of JSON input")
 	case errors.As(err, &wrong):
-		field := wrong.Field
+		field := cmp.Or(wrong.Field, "the input")
 		for _, p := range jsonPositions(text) {
 			if p.offset <= wrong.Offset && len(p.path) > 0 {
 				field = describe(p.path)

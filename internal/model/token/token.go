@@ -209,7 +209,7 @@ func Parse(text string) (t Token, err error) {
 	return parse(b)
 }
 
-var errNotToken = fmt.Errorf("%w: not issued by an eventual keyspace", ErrMalformed)
+var errNotToken = fmt.Errorf("%w: not issued by an eventual keyspace; pass the whole consistency token of an earlier write", ErrMalformed)
 
 // parseVersion parses the text of a client.Version: an incarnation and a sequence
 // number in hex, separated by a hyphen.

@@ -26,7 +26,7 @@ const (
 // a strong keyspace would lose its quorum.
 func (m *Manager) CheckRevocation(ctx context.Context, name string) error {
 	if !m.isKnownNode(name) {
-		return fmt.Errorf("%w: this server knows no node of that name; check the spelling with 'meshkv members', or pass --force to revoke the name anyway", client.ErrNotFound)
+		return fmt.Errorf("%w: this server knows no node of that name; check the spelling with 'meshkv members', or pass --force to revoke the name anyway. For a client, use 'meshkv token rm NAME'", client.ErrNotFound)
 	}
 	if !m.isRunning(name) || !m.isServerName(name) { // only a running server has a vote to lose
 		return nil

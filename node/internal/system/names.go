@@ -17,7 +17,7 @@ const MaxKeyspaces = 1024
 // CheckUserName returns an error unless name is valid for a keyspace that users may modify.
 func CheckUserName(name string) error {
 	if IsReadOnly(name) {
-		return fmt.Errorf("%w: %s is a system keyspace and is read-only", client.ErrDenied, name)
+		return fmt.Errorf("%w: %s is a system keyspace and is read-only; for your own keys, use a name that starts with a letter", client.ErrDenied, name)
 	}
 	return client.CheckKeyspaceName(name)
 }
