@@ -162,7 +162,7 @@ func (a *Admin) announce(ctx context.Context, name string) error {
 }
 
 // removedRefreshTimeout limits Refresh for a removed keyspace, which can be erased without a quorum.
-const removedRefreshTimeout = time.Second
+const removedRefreshTimeout = 5 * time.Second
 
 // Refresh brings a server's placement entry of a strong keyspace up to date. Without a quorum, it fails
 // unless the keyspace is known as removed. It does nothing on other nodes, and for other names.
@@ -171,13 +171,18 @@ func (a *Admin) Refresh(ctx context.Context, name string) error {
 	if !known || a.cfg.Strong.Host() == nil || a.cfg.Strong.IsEventual(name) {
 		return nil
 	}
+	reading := ctx
 	if cached.Keyspace.Removed {
+		timeout := removedRefreshTimeout
+		if deadline, ok := ctx.Deadline(); ok {
+			timeout = min(timeout, time.Until(deadline)/2)
+		}
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, removedRefreshTimeout)
+		reading, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	err := a.run(ctx, func(h *host.Host) error {
-		e, err := host.ReadEntry(ctx, h, name)
+		e, err := host.ReadEntry(reading, h, name)
 		if err == nil {
 			a.cfg.Strong.Learn(e)
 		}
@@ -187,7 +192,7 @@ func (a *Admin) Refresh(ctx context.Context, name string) error {
 	case a.cfg.Strong.IsEventual(name): // the caller did not mean that keyspace
 		return fmt.Errorf("%w: the strong keyspace %s has already been removed, and an eventual one has its name", client.ErrNotFound, name)
 	case !a.cfg.Strong.Exists(name):
-		return nil
+		return ctx.Err()
 	}
 	return err
 }
