@@ -434,7 +434,7 @@ func (c Config) complete() (_ Config, errs []error) {
 	case !c.Server:
 		invalid("%s requires %s", setting.BootstrapServers, setting.Server)
 	case !slices.Contains(c.BootstrapServers, c.Name) && !stored: // a renamed host keeps its old node name, so the list may not have that name
-		invalid("%s lists %s, but this node, %s, is not among them; list the servers' node names, including this one, and put their addresses in %s",
+		invalid("%s lists %s, but this node, %s, is not among them; list the servers' node names, separated by commas and including this one, and put their addresses in %s",
 			setting.BootstrapServers, strings.Join(c.BootstrapServers, ","), c.Name, setting.Join)
 	}
 	if c.Server && !slices.Contains(c.Roles, peers.ServerRole) {

@@ -54,7 +54,7 @@ function describe({ name, online, report }, pushes) {
   if (due?.state === 'staged' && due.id === report.expired) return ['pending', `its clock is ahead of the pusher's, so it takes push ${due.id} for abandoned; synchronize the clocks`]
   if (due && due.id !== report.live) return ['pending', report.warning || `push ${due.id} is not applied yet`]
   if (report.modified) return ['modified', report.warning]
-  if (pushes.length === 0 && !report.live) return ['ok', report.warning || 'it has no files, because nothing has been pushed under this name']
+  if (report.once && pushes.length === 0 && !report.live) return ['ok', report.warning || 'it has no files, because nothing has been pushed under this name']
   return ['ok', report.warning || (report.once ? "as of its last 'sync --once'" : '')]
 }
 

@@ -185,6 +185,7 @@ func forClass(err error, command string) string {
 const (
 	listKeys      = "'meshkv ls KEYSPACE' lists the keys"
 	listKeyspaces = "'meshkv keyspace ls' lists the keyspaces"
+	findKeyspace  = listKeyspaces + ", or with --removed, those that can be restored"
 	createBounded = "'meshkv bounded create KS/KEY VALUE' creates one, and " + listKeys
 	listMembers   = "'meshkv members' lists the nodes"
 )
@@ -213,7 +214,7 @@ func forMissing(err error, command string) string {
 	parent, _, _ := strings.Cut(command, " ")
 	noKeyspace := errors.Is(err, client.ErrNoKeyspace) || oldmessage.NoKeyspace.In(oldmessage.FromNode(err))
 	if noKeyspace && command != "keyspace restore" {
-		return listKeyspaces + ", or with --removed, those that can be restored"
+		return findKeyspace
 	}
 	return cmp.Or(listings[command], listings[parent])
 }

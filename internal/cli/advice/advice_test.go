@@ -41,7 +41,7 @@ func TestAdviceDependsOnValues(t *testing.T) {
 		{syscall.ENOSPC, "free some space, or choose a path on another disk"},
 		{usererr.Usagef("--file: %w", syscall.EROFS), "choose a path on a writable file system"},
 		{usererr.WithFix(syscall.ENOENT, "try another"), "try another"},
-		{client.ErrNoKeyspace, listKeyspaces + ", or with --removed, those that can be restored"},
+		{client.ErrNoKeyspace, findKeyspace},
 		{unreachable(&net.DNSError{}), "check the host name in --addr or MESHKV_ADDR"},
 		{unreachable(syscall.EHOSTUNREACH), "check the address in --addr or MESHKV_ADDR, and the firewalls on the way"},
 	} {
@@ -73,7 +73,7 @@ func TestLine(t *testing.T) {
 
 		// These cases use the sources of the messages, so they fail if a source is reworded.
 		{"node's deadline", sent("timeout", fmt.Errorf("timeout: %w", context.DeadlineExceeded)), "timeout; a larger --timeout allows more time"},
-		{"node's keyspace", sent("not_found", client.ErrNoKeyspace), "not found: no such keyspace; " + listKeyspaces},
+		{"node's keyspace", sent("not_found", client.ErrNoKeyspace), "not found: no such keyspace; " + findKeyspace},
 		{"node's data types", sent("needs_eventual", client.ErrTypes("s")), "not offered by strong keyspaces: keyspace s is strong and has plain keys only, " +
 			"no counters, sets or other data types: use a transaction ('meshkv txn'), or an eventual keyspace"},
 

@@ -6,7 +6,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/storage"
-	"github.com/meshkv/meshkv/trust"
 )
 
 // commandFixes holds the advice for errors whose usual fix does not suit a command.
@@ -15,15 +14,14 @@ var commandFixes = []struct {
 	cause   error
 	fix     string
 }{
-	{"get", client.ErrNeedsStrong, "omit the flag, or read an earlier value with --at TIME; 'meshkv keyspace create KEYSPACE --mode strong' creates a strong keyspace"},
-	{"get", client.ErrCompacted, "'meshkv history KS/KEY' lists the changes that are retained"},
+	{"get", client.ErrNeedsStrong, "omit --consistency, or use --at TIME instead of --revision; 'meshkv keyspace create KEYSPACE --mode strong' creates a strong keyspace"},
+	{"get", client.ErrCompacted, "'meshkv history KS/KEY --since 1h' lists the changes that are retained"},
 	{"keyspace check", client.ErrNeedsStrong, "compare the replicas of an eventual keyspace with 'meshkv diff KS NODE NODE'"},
-	{"keyspace freeze", client.ErrNeedsEventual, "to stop its writes, withdraw the clients' write permissions with 'meshkv token'"},
+	{"keyspace freeze", client.ErrNeedsEventual, "stop its writers instead or, in a secured cluster, withdraw their write permissions with 'meshkv token'"},
 	{"keyspace set", fs.ErrNotExist, "pass the path of a file with the schema, or '-' for stdin"},
-	{"import", fs.ErrNotExist, "check the path, and the order of the arguments: meshkv import KS FILE"},
+	{"import", fs.ErrNotExist, "check the path, and the order of the arguments: the file is the last"},
 	{"salvage", fs.ErrNotExist, "check the path, which must be the node's --data-dir"},
 	{"salvage", storage.ErrLocked, "stop the agent first"},
-	{"ca extend", trust.ErrAuthority, "pass the cluster's authority.pem"},
 }
 
 func forCommand(err error, command string) string {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -15,6 +16,9 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 )
+
+// endpointPorts are the usual ports of Consul, etcd and Redis.
+var endpointPorts = []string{"8500", "2379", "6379"}
 
 // forConnection returns the advice for a target node that does not answer.
 func forConnection(err error) string {
@@ -27,6 +31,8 @@ func forConnection(err error) string {
 		return "for a Unix socket, write --addr " + remote.UnixScheme + "/PATH"
 	case strings.HasSuffix(addr, ":"+remote.MeshPort):
 		return "port " + remote.MeshPort + " is for traffic between nodes; --addr takes the API address, whose default port is " + remote.APIPort
+	case slices.ContainsFunc(endpointPorts, func(port string) bool { return strings.HasSuffix(addr, ":"+port) }):
+		return "that port is usually for clients of Consul, etcd or Redis; --addr takes the address of meshkv's own API, whose default port is " + remote.APIPort
 	case errors.As(err, new(*net.DNSError)):
 		return "check the host name in --addr or MESHKV_ADDR"
 	case accessDenied(err):

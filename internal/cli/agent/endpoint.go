@@ -48,7 +48,7 @@ func checkEndpointKeyspace(protocol, name, suffix string) error {
 func checkHostPorts(flag string, addrs ...string) error {
 	for _, addr := range addrs {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return usererr.Usagef("--%s %q: use HOST:PORT", flag, display.Printable(addr))
+			return usererr.Usagef("--%s %q: use HOST:PORT, such as 127.0.0.1:PORT, in the flag or in the configuration file's key %[1]s", flag, display.Printable(addr))
 		}
 	}
 	return nil

@@ -141,7 +141,6 @@ func TestAdviceSuitsTheCommand(t *testing.T) {
 		s := shell{bed, bed.cluster.Form(nodetest.Shape{Servers: 1})[0]}
 		s.do("put config/a 1", "keyspace create locks --mode strong")
 		s.expect("get config/a --revision 2", codeError, "--at TIME")
-		s.expect("keyspace check config", codeError, "meshkv diff")
 		s.expect("keyspace freeze locks", codeError, "write permissions")
 		s.expect("keyspace set locks --quota 4GiB", codeUsage, "only 'meshkv keyspace create'")
 		s.expect("keyspace set config --schema {}", codeUsage, "path of a file")

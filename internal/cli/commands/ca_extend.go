@@ -33,7 +33,7 @@ func (a *app) caExtendCommand() *cobra.Command {
 			}
 			authority, err := trust.ParseAuthority(text)
 			if err != nil {
-				return usererr.Usagef("ca extend %s: %w", display.Printable(args[0]), err)
+				return usererr.Usagef("ca extend %s: %w; pass the cluster's authority.pem", display.Printable(args[0]), err)
 			}
 			if !trust.External(authority.Chain()) {
 				return usererr.Usagef("ca extend %s: the cluster signed this certificate itself, so no external CA can extend it; to get a new CA certificate, run 'meshkv ca rotate --renew'", display.Printable(args[0]))

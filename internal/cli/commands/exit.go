@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
@@ -97,7 +98,9 @@ func (e *childExit) Error() string { return fmt.Sprintf("the command exited with
 // errNoCommand reports that meshkv cannot run the command that the user has named.
 func errNoCommand(name string) error {
 	fix := "check the command's name, its permissions and PATH"
-	if strings.Contains(name, " ") {
+	if _, err := exec.LookPath("./" + name); err == nil {
+		fix = "for the file in the current directory, write ./" + name
+	} else if strings.Contains(name, " ") {
 		fix += "; for a whole command line, remove the quotes, or use sh -c '...'"
 	}
 	return usererr.WithFix(usererr.Usagef("%s: command not found, or not executable", name), fix)

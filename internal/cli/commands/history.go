@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -50,8 +51,10 @@ func (a *app) historyCommand() *cobra.Command {
 				return a.printChangesSince(cmd.Context(), args[0], *since.Moment, limit)
 			}
 			keyspace, key, err := keypath.Parse(args[0])
-			if err != nil {
+			if keypath.CheckKeyspace(strings.TrimSuffix(args[0], "/")) == nil && err != nil {
 				return usererr.WithFix(err, "for a whole keyspace, add --since, as in --since 1h")
+			} else if err != nil {
+				return err
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
 				if !cmd.Flags().Changed("revision") {

@@ -52,7 +52,7 @@ func TestStrongCommands(t *testing.T) {
 		run(codeError, "keyspace create KEYSPACE --mode strong", "put", "net/a", "2", "--if-absent")
 		run(codeError, "keyspace create KEYSPACE --mode strong", "lock", "net/x")
 		run(codeError, "keyspace create KEYSPACE --mode strong", "voters", "net")
-		run(codeError, "keyspace create KEYSPACE --mode strong", "keyspace", "check", "net")
+		run(codeError, "meshkv diff", "keyspace", "check", "net")
 		run(codeError, "keyspace create KEYSPACE --mode strong", "keyspace", "recover", "net", "--survivor", "a", "--yes")
 		run(codeNotFound, "voters: not found: unknown name: strong keyspace none", "voters", "none")
 		run(codeError, "keyspace create KEYSPACE --mode strong", "get", "net/a", "--consistency", "linearizable")

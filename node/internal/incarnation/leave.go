@@ -46,7 +46,7 @@ func (h *Handoff) tryLeaveKeyspace(ctx context.Context, name string, force bool)
 		handoffCtx, cancel := wait.WithMargin(ctx)
 		defer cancel()
 		if err := h.handOff(handoffCtx, r, false); err != nil {
-			return false, fmt.Errorf("%w; retry once another node has joined the keyspace and is reachable, or leave by force and lose the writes that only this node has", err)
+			return false, fmt.Errorf("%w; retry once another replica is reachable, make another node join the keyspace, or leave by force and lose the writes that only this node has", err)
 		}
 		defer func() {
 			if !left {

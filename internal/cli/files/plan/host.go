@@ -109,7 +109,7 @@ func (h Host) Describe(pushes History, now time.Time) (Condition, string) {
 		return Pending, cmp.Or(h.Warning, "push "+due.ID+" is not applied yet")
 	case h.Modified > 0:
 		return Modified, h.Warning
-	case len(pushes) == 0 && h.Live == "":
+	case h.Once && len(pushes) == 0 && h.Live == "":
 		return UpToDate, cmp.Or(h.Warning, "it has no files, because nothing has been pushed under this name")
 	case h.Once:
 		return UpToDate, cmp.Or(h.Warning, "as of its last 'sync --once'")
