@@ -1,6 +1,11 @@
 package gossip
 
-import "github.com/meshkv/meshkv/gossip/internal/summary"
+import (
+	"strings"
+
+	"github.com/meshkv/meshkv/gossip/internal/summary"
+	"github.com/meshkv/meshkv/gossip/overlay"
+)
 
 // In a sparse topology, a write reaches a node on one link. Announcing it on the other links, and following it
 // with summaries, would cost ten times as many frames, and matters only if the tree is broken. So each node
@@ -8,38 +13,47 @@ import "github.com/meshkv/meshkv/gossip/internal/summary"
 // node's parent in the write's tree. The node tells its other neighbors that their announcements may wait for a
 // frame that is sent anyway, and tells all that their summaries may wait for the idle interval.
 //
-// The nodes behind a break may be each other's witnesses. A node that had to request an op therefore announces
-// promptly on all its links, so the repair spreads.
+// The witnesses are the node's neighbors in one ring, which no single failure disconnects. So at least one of the
+// nodes behind a break has a witness that has the write. A node that had to request an op announces promptly on all
+// its links, so the repair spreads.
 
 // witnesses is the number of witnesses of a node.
 const witnesses = 2
 
-// chooseWitnesses replaces the witnesses that have become unsuitable. Call it after any change to the result of
-// mayWitness.
+// chooseWitnesses makes the nearest suitable neighbor on each side of the ring a witness. Call it after any change
+// to the result of mayWitness.
 func (r *Replicator) chooseWitnesses() {
+	self := ringPosition(r.cfg.Self)
+	distance := func(l *link) uint64 { return ringPosition(l.peer) - self } // wraps around
+	var next, previous *link
+	for _, l := range r.sortedLinks {
+		if !l.mayWitness() {
+			continue
+		}
+		if next == nil || distance(l) < distance(next) {
+			next = l
+		}
+		if previous == nil || distance(l) > distance(previous) {
+			previous = l
+		}
+	}
 	r.witnesses = 0
 	for _, l := range r.sortedLinks {
-		l.witness = l.witness && l.mayWitness()
-		if l.witness {
-			r.witnesses++
+		was := l.witness
+		if l.witness = l == next || l == previous; !l.witness {
+			continue
+		}
+		r.witnesses++
+		if !was && l.summaries.SentMode()&summary.LazyAnnouncements != 0 {
+			l.summaries.Send()
+			r.wake(l)
 		}
 	}
-	for ; r.witnesses < witnesses; r.witnesses++ {
-		var chosen *link
-		for _, l := range r.sortedLinks {
-			if !l.witness && l.mayWitness() && (chosen == nil || l.mine < chosen.mine) {
-				chosen = l
-			}
-		}
-		if chosen == nil {
-			return
-		}
-		chosen.witness = true
-		if chosen.summaries.SentMode()&summary.LazyAnnouncements != 0 {
-			chosen.summaries.Send()
-			r.wake(chosen)
-		}
-	}
+}
+
+func ringPosition(peer PeerID) uint64 {
+	name, _, _ := strings.Cut(string(peer), "/")
+	return overlay.Position(name)
 }
 
 func (l *link) mayWitness() bool {

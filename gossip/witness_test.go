@@ -49,3 +49,25 @@ func TestWitnessesRepairMissedWrite(t *testing.T) {
 		})
 	}
 }
+
+// If some nodes had only each other and a hung node as witnesses, a write could miss them until a link times out.
+func TestWitnessesConnectTheNodesAroundAnyFailure(t *testing.T) {
+	for _, n := range []int{18, 30, 60} {
+		f := newTestCluster(t, n, 1, Limits{})
+		for hung := range n {
+			for node := range n {
+				reached := []int{hung, node}
+				for i := 1; i < len(reached); i++ {
+					for _, peer := range f.peers[reached[i]] {
+						if f.nodes[reached[i]].links[f.nodes[peer].cfg.Self].witness && !slices.Contains(reached, peer) {
+							reached = append(reached, peer)
+						}
+					}
+				}
+				if node != hung && len(reached) < n {
+					t.Fatalf("among %d nodes, %v have no other witness than node %d", n, reached[1:], hung)
+				}
+			}
+		}
+	}
+}

@@ -45,6 +45,10 @@ func positionOf(m Member, i int) position {
 	return p
 }
 
+// Position returns the position of the named member on a ring that ignores zones. In a sparse
+// topology, the members with the next higher and the next lower position are its neighbors.
+func Position(name string) uint64 { return positionOf(Member{Name: name}, rings-1).hash }
+
 // mix hashes h with a key, using the SplitMix64 finalizer (Steele et al. 2014).
 func mix(h, key uint64) uint64 {
 	h += (key + 1) * 0x9e3779b97f4a7c15

@@ -129,8 +129,7 @@ func (b *budgets) checkSpacedWrites() {
 			}
 			nodetest.Settle(time.Minute)
 		}).only(`"app"`)
-		// The topology and the timers of the summaries are random, so clusters range from about 2.4 to 3.1.
-		b.limit("frames for a write on a "+tree+" tree", (cost.sum(frames)-idle)/writes, 3.5, cost)
+		b.limit("frames for a write on a "+tree+" tree", (cost.sum(frames)-idle)/writes, 3, cost)
 		for range writes {
 			put(b.t, writer, "app", "teaches the tree", "v", nil)
 			nodetest.Settle(time.Second)
