@@ -13,6 +13,7 @@ import (
 type link struct {
 	peer       PeerID
 	role       Role
+	bridge     bool // the link was given RoleBridge, which a mirror replaces
 	initiator  bool // this side has the lower PeerID, so it starts the link's anti-entropy rounds
 	rtt        time.Duration
 	near       bool // the peer is in the same zone as this node

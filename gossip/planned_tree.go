@@ -23,7 +23,7 @@ func (r *Replicator) plannedChildren(op *crdt.Op) (children []*link, ok bool) {
 	}
 	names, ok := r.cfg.Plan.Children(op.Dot.Inc)
 	for _, l := range r.sortedLinks {
-		if name, _, _ := strings.Cut(string(l.peer), "/"); l.role == RoleTree && slices.Contains(names, name) {
+		if l.role == RoleTree && slices.Contains(names, nodeName(l.peer)) {
 			children = append(children, l)
 		}
 	}
@@ -38,4 +38,10 @@ func (r *Replicator) arePlanned(dots crdt.Dots, writer crdt.Inc) bool {
 	}
 	_, ok := r.cfg.Plan.Children(writer)
 	return ok
+}
+
+// nodeName returns the name of a peer in the member list.
+func nodeName(peer PeerID) string {
+	name, _, _ := strings.Cut(string(peer), "/")
+	return name
 }

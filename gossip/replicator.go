@@ -309,10 +309,9 @@ func (r *Replicator) TakeWakes() []PeerID {
 func (r *Replicator) LinkUp(now time.Time, peer PeerID, role Role) {
 	r.LinkDown(peer)
 	r.beginCall(now)
-	role = r.mirror.role(role)
 	l := &link{
-		peer: peer, role: role, initiator: r.cfg.Self < peer, mine: r.cfg.Rand.Uint64(), frameLimit: defaultFrame,
-		since: r.nowNs,
+		peer: peer, role: r.mirror.role(role), initiator: r.cfg.Self < peer, mine: r.cfg.Rand.Uint64(), frameLimit: defaultFrame,
+		since: r.nowNs, bridge: role == RoleBridge,
 	}
 	l.control.Raise(outbox.Hello)
 	l.summaries.Send()
@@ -358,8 +357,8 @@ func (r *Replicator) LinkDown(peer PeerID) {
 // SetRole changes the role of the link to peer, if there is one.
 func (r *Replicator) SetRole(peer PeerID, role Role) {
 	l := r.links[peer]
-	role = r.mirror.role(role)
-	if l == nil || l.role == role {
+	role, bridge := r.mirror.role(role), role == RoleBridge
+	if l == nil || l.role == role && l.bridge == bridge {
 		return
 	}
 	// The peer was not a topology neighbor until now (RoleQuiet), so a pending
@@ -367,7 +366,7 @@ func (r *Replicator) SetRole(peer PeerID, role Role) {
 	if l.role == RoleQuiet {
 		l.rounds.Advance(r.nowNs + int64(r.cfg.Limits.SummaryEvery))
 	}
-	l.role, l.since, l.skipsPositions = role, r.nowNs, false
+	l.role, l.bridge, l.since, l.skipsPositions = role, bridge, r.nowNs, false
 	r.tree.resetLink(l) // both sides relearn the broadcast trees on this link
 	r.wants.expedite(r.nowNs)
 	r.chooseWitnesses()

@@ -1,8 +1,6 @@
 package gossip
 
 import (
-	"strings"
-
 	"github.com/meshkv/meshkv/gossip/internal/summary"
 	"github.com/meshkv/meshkv/gossip/overlay"
 )
@@ -15,7 +13,7 @@ import (
 //
 // The witnesses are the node's neighbors in one ring, which no single failure disconnects. So at least one of the
 // nodes behind a break has a witness that has the write. A node that had to request an op announces promptly on all
-// its links, so the repair spreads.
+// its links, so the repair spreads. If the zones themselves form a sparse topology, a gateway may choose witnesses outside its ring.
 
 // witnesses is the number of witnesses of a node.
 const witnesses = 2
@@ -51,19 +49,16 @@ func (r *Replicator) chooseWitnesses() {
 	}
 }
 
-func ringPosition(peer PeerID) uint64 {
-	name, _, _ := strings.Cut(string(peer), "/")
-	return overlay.Position(name)
-}
+func ringPosition(peer PeerID) uint64 { return overlay.Position(nodeName(peer)) }
 
 func (l *link) mayWitness() bool {
-	return l.role == RoleTree && l.summaries.Heard() && l.standing > standingJoining && l.summaries.PeerMode()&summary.NoNeighbor == 0
+	return l.role == RoleTree && !l.bridge && l.summaries.Heard() && l.standing > standingJoining && l.summaries.PeerMode()&summary.NoNeighbor == 0
 }
 
 // isWitnessed reports whether the witnesses would announce the writes that l could carry. They are no
 // substitute for a link to another zone, or within a full mesh.
 func (r *Replicator) isWitnessed(l *link) bool {
-	return r.witnesses == witnesses && (l.role == RoleTree || l.role == RoleQuiet)
+	return r.witnesses == witnesses && !l.bridge && (l.role == RoleTree || l.role == RoleQuiet)
 }
 
 // modeOf returns what the next summary on l tells the peer about the link.

@@ -71,3 +71,17 @@ func TestWitnessesConnectTheNodesAroundAnyFailure(t *testing.T) {
 		}
 	}
 }
+
+// The other zones may depend on this node for the write.
+func TestBridgeOfMirrorIsNoWitness(t *testing.T) {
+	a, b := newMirror("a", 1), newMirror("b", 2)
+	a.LinkUp(start, "b", RoleBridge)
+	b.LinkUp(start, "a", RoleBridge)
+	run(t, start, time.Second, a, b)
+	for _, role := range []Role{RoleBridge, RoleTree, RoleBridge} {
+		a.SetRole("b", role)
+		if got := a.links["b"].witness; got != (role == RoleTree) {
+			t.Errorf("role %v: witness = %t", role, got)
+		}
+	}
+}
