@@ -31,8 +31,6 @@ func forConnection(err error) string {
 		return "for a Unix socket, write --addr " + remote.UnixScheme + "/PATH"
 	case strings.HasSuffix(addr, ":"+remote.MeshPort):
 		return "port " + remote.MeshPort + " is for traffic between nodes; --addr takes the API address, whose default port is " + remote.APIPort
-	case slices.ContainsFunc(endpointPorts, func(port string) bool { return strings.HasSuffix(addr, ":"+port) }):
-		return "that port is usually for clients of Consul, etcd or Redis; --addr takes the address of meshkv's own API, whose default port is " + remote.APIPort
 	case errors.As(err, new(*net.DNSError)):
 		return "check the host name in --addr or MESHKV_ADDR"
 	case accessDenied(err):
@@ -41,6 +39,8 @@ func forConnection(err error) string {
 		return "check the address in --addr or MESHKV_ADDR, and the firewalls on the way"
 	case unreachable.Advise != nil && (errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)):
 		return unreachable.Advise() + "; if the node is starting with a long --startup-wait, retry once its /readyz returns 200"
+	case !oserr.Is(err, syscall.ECONNREFUSED) && slices.ContainsFunc(endpointPorts, func(port string) bool { return strings.HasSuffix(addr, ":"+port) }):
+		return "that port is usually for clients of Consul, etcd or Redis; --addr takes the address of meshkv's own API, whose default port is " + remote.APIPort
 	case unreachable.Advise != nil:
 		return unreachable.Advise()
 	}

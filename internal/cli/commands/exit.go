@@ -98,7 +98,7 @@ func (e *childExit) Error() string { return fmt.Sprintf("the command exited with
 // errNoCommand reports that meshkv cannot run the command that the user has named.
 func errNoCommand(name string) error {
 	fix := "check the command's name, its permissions and PATH"
-	if _, err := exec.LookPath("./" + name); err == nil {
+	if _, err := exec.LookPath("./" + name); err == nil && !strings.Contains(name, "/") {
 		fix = "for the file in the current directory, write ./" + name
 	} else if strings.Contains(name, " ") {
 		fix += "; for a whole command line, remove the quotes, or use sh -c '...'"
