@@ -116,11 +116,14 @@ func (s *Settings) EnrollmentStatus() string {
 func notifyStatus(text string) { notifySystemd("STATUS=" + display.OneLine(text)) }
 
 // nodeError converts an error of package node. The result names CLI flags instead of Go
-// fields, and is a usage error if the configuration is invalid.
+// fields, has advice for the command line, and is a usage error if the configuration is invalid.
 func nodeError(err error) error {
 	err = setting.ForCLI(err)
 	if errors.Is(err, node.ErrConfig) || errors.Is(err, node.ErrOtherCluster) {
 		return usererr.Usagef("%w", err)
+	}
+	if errors.Is(err, node.ErrWrongCluster) {
+		return usererr.WithFix(err, "check the host after the @, or create a join token there with 'meshkv join-token'")
 	}
 	return err
 }

@@ -86,7 +86,7 @@ func TestRefusedTokens(t *testing.T) {
 			{"one letter changed", mistyped + "@" + host, codeDenied, "join-token"},
 			{"truncated", token[:20] + "@" + host, codeUsage, "truncated"},
 			{"voided", voided, codeDenied, "join-token"},
-			{"of another cluster", theirs + "@" + host, codeError, "not the cluster of this join token"},
+			{"of another cluster", theirs + "@" + host, codeError, "not the cluster of this join token; check the host after the @"},
 			{"without an address", token, codeUsage, "TOKEN@HOST"},
 		} {
 			a := bed.newAgent("host-2", c.join)

@@ -224,7 +224,7 @@ func explainRejection(err error, name string) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, trust.ErrForeign):
-		return usererr.WithFix(ErrWrongCluster, "check the host after the @, or create a token there with 'meshkv join-token'")
+		return ErrWrongCluster
 	case errors.Is(err, join.ErrNameTaken):
 		return fmt.Errorf("%w: %w; stop that node, or give this one a name other than %s", ErrNotAdmitted, err, name)
 	case errors.Is(err, join.ErrServerName):
