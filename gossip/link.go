@@ -13,7 +13,7 @@ import (
 type link struct {
 	peer       PeerID
 	role       Role
-	bridge     bool // the link was given RoleBridge, which a mirror replaces
+	bridge     bool // the primary link to another zone, even if a mirror treats it as RoleTree
 	initiator  bool // this side has the lower PeerID, so it starts the link's anti-entropy rounds
 	rtt        time.Duration
 	near       bool // the peer is in the same zone as this node
@@ -57,6 +57,7 @@ type link struct {
 	skew       summary.Skew
 	divergence divergenceState
 	witness    bool     // the peer is asked to announce writes promptly; see witness.go
+	ringOffset uint64   // how far the peer is ahead of this node on the ring of witnesses
 	standing   standing // what the peer's last summary said about the peer
 
 	rounds      rounds.Schedule

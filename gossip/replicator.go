@@ -311,7 +311,7 @@ func (r *Replicator) LinkUp(now time.Time, peer PeerID, role Role) {
 	r.beginCall(now)
 	l := &link{
 		peer: peer, role: r.mirror.role(role), initiator: r.cfg.Self < peer, mine: r.cfg.Rand.Uint64(), frameLimit: defaultFrame,
-		since: r.nowNs, bridge: role == RoleBridge,
+		since: r.nowNs, bridge: role == RoleBridge, ringOffset: ringOffset(r.cfg.Self, peer),
 	}
 	l.control.Raise(outbox.Hello)
 	l.summaries.Send()

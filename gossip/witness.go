@@ -13,25 +13,24 @@ import (
 //
 // The witnesses are the node's neighbors in one ring, which no single failure disconnects. So at least one of the
 // nodes behind a break has a witness that has the write. A node that had to request an op announces promptly on all
-// its links, so the repair spreads. If the zones themselves form a sparse topology, a gateway may choose witnesses outside its ring.
+// its links, so the repair spreads. If the zones themselves form a sparse topology, a gateway's witnesses
+// can be in other zones, and the reserve links then carry the repair.
 
-// witnesses is the number of witnesses of a node.
+// witnesses is the number of witnesses of a node: one on each side of the ring.
 const witnesses = 2
 
 // chooseWitnesses makes the nearest suitable neighbor on each side of the ring a witness. Call it after any change
 // to the result of mayWitness.
 func (r *Replicator) chooseWitnesses() {
-	self := ringPosition(r.cfg.Self)
-	distance := func(l *link) uint64 { return ringPosition(l.peer) - self } // wraps around
 	var next, previous *link
 	for _, l := range r.sortedLinks {
 		if !l.mayWitness() {
 			continue
 		}
-		if next == nil || distance(l) < distance(next) {
+		if next == nil || l.ringOffset < next.ringOffset {
 			next = l
 		}
-		if previous == nil || distance(l) > distance(previous) {
+		if previous == nil || l.ringOffset > previous.ringOffset {
 			previous = l
 		}
 	}
@@ -49,7 +48,10 @@ func (r *Replicator) chooseWitnesses() {
 	}
 }
 
-func ringPosition(peer PeerID) uint64 { return overlay.Position(nodeName(peer)) }
+// ringOffset returns how far to is ahead of from on the ring of witnesses.
+func ringOffset(from, to PeerID) uint64 {
+	return overlay.Position(nodeName(to)) - overlay.Position(nodeName(from)) // wraps around
+}
 
 func (l *link) mayWitness() bool {
 	return l.role == RoleTree && !l.bridge && l.summaries.Heard() && l.standing > standingJoining && l.summaries.PeerMode()&summary.NoNeighbor == 0

@@ -84,4 +84,8 @@ func TestBridgeOfMirrorIsNoWitness(t *testing.T) {
 			t.Errorf("role %v: witness = %t", role, got)
 		}
 	}
+	a.witnesses = witnesses // as if it had neighbors in its own zone
+	if mode := a.modeOf(a.links["b"]); mode != 0 {
+		t.Errorf("the bridge has the mode %v, want prompt announcements and summaries", mode)
+	}
 }
