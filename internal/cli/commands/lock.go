@@ -173,9 +173,6 @@ func (a *app) hold(ctx context.Context, h lockRequest) error {
 		if err != nil {
 			return errNoCommand(h.argv[0])
 		}
-		if err := supervisor.CheckInterpreter(path); err != nil { // before --once-per counts a run
-			return fmt.Errorf("start the command: %w", err)
-		}
 		h.argv[0] = path
 	}
 	dialing, cancel := context.WithTimeout(ctx, dialTimeout)

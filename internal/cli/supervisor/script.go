@@ -17,9 +17,9 @@ import (
 // shebang matches the first line of a script, up to its interpreter. The kernel treats a carriage return as part of the path.
 var shebang = regexp.MustCompile(`^#![ \t]*(/[^ \t\n]*)[ \t\n]`)
 
-// CheckInterpreter returns an error if path is a script whose interpreter does not exist.
+// checkInterpreter returns an error if path is a script whose interpreter does not exist.
 // The kernel reports that as if the script were missing.
-func CheckInterpreter(path string) error {
+func checkInterpreter(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil // a program need not be readable
@@ -44,7 +44,7 @@ func CheckInterpreter(path string) error {
 func explainStart(path string, err error) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return cmp.Or(CheckInterpreter(path), err)
+		return cmp.Or(checkInterpreter(path), err)
 	case oserr.Is(err, syscall.ENOEXEC):
 		return fmt.Errorf("%w; a script must start with a line such as #!/bin/sh, and a binary must be built for this machine", err)
 	}
