@@ -12,7 +12,6 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -166,14 +165,8 @@ func forClass(err error, command string) string {
 	case oldmessage.AnyCommand.In(sent), oldmessage.CreateStrong.In(sent): // as above
 	case oldmessage.SchemaNotJSON.In(sent):
 		return `pass a file with a JSON Schema, such as {"type":"object"}`
-	case errors.Is(err, client.ErrPoolExhausted) && command == "pool":
-		return "free a block, or widen the range with 'meshkv pool KS/POOL define FIRST LAST'"
-	case errors.Is(err, client.ErrNotHeld) && command == "pool":
-		return "'meshkv pool KS/POOL ls' lists the blocks and their allocation tokens"
 	case errors.As(err, new(*client.ConflictError)):
 		return "'meshkv get KS/KEY -o json' prints the current value and version"
-	case errors.Is(err, client.ErrNotHeld) && slices.Contains([]string{"put", "del", "cas"}, command):
-		return "acquire the lock again; 'meshkv locks ls' shows its holder"
 	case errors.Is(err, client.ErrWrongType):
 		return "'meshkv ls KS/KEY' shows the type"
 	case errors.Is(err, client.ErrNotFound):

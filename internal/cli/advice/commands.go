@@ -22,7 +22,14 @@ var commandFixes = []struct {
 	{"import", fs.ErrNotExist, "check the path, and the order of the arguments: the file is the last"},
 	{"salvage", fs.ErrNotExist, "check the path, which must be the node's --data-dir"},
 	{"salvage", storage.ErrLocked, "stop the agent first"},
+	{"pool", client.ErrPoolExhausted, "free a block, or widen the range with 'meshkv pool KS/POOL define FIRST LAST'"},
+	{"pool", client.ErrNotHeld, "'meshkv pool KS/POOL ls' lists the blocks and their allocation tokens"},
+	{"put", client.ErrNotHeld, acquireAgain},
+	{"del", client.ErrNotHeld, acquireAgain},
+	{"cas", client.ErrNotHeld, acquireAgain},
 }
+
+const acquireAgain = "acquire the lock again; 'meshkv locks ls' shows its holder"
 
 func forCommand(err error, command string) string {
 	for _, c := range commandFixes {

@@ -251,6 +251,9 @@ func flagHint(cmd *cobra.Command, err error) string {
 	if cmd.CommandPath() == "meshkv keyspace set" && typed == "quota" {
 		return "only 'meshkv keyspace create' sets the quota of a strong keyspace, so export the keys and import them into a new one; "
 	}
+	if cmd.CommandPath() == "meshkv files sync" && len(typed) == 1 && (cmd.Flags().Changed("check") || cmd.Flags().Changed("reload")) {
+		return "if the command of --check or --reload has arguments, put it in quotes; "
+	}
 	if typed == formatJSON || typed == formatRaw {
 		return "did you mean -o " + typed + "? "
 	}

@@ -123,7 +123,11 @@ type unmet struct {
 	text     string
 	progress string // an optional line that replaces text while the command waits
 	cause    error  // why the node did not answer, or nil
+	fix      string // optional advice for a timeout, in place of a larger --timeout
 }
+
+// askDoctor is the advice for a condition that may need a repair.
+const askDoctor = "'meshkv doctor' shows what to repair; if servers are still starting, a larger --timeout allows more time"
 
 // unanswered returns the unmet condition for a failure to ask the node.
 func unanswered(err error) unmet {
@@ -210,6 +214,9 @@ func (u unmet) timedOut(after time.Duration, startAdvice func() string) error {
 	if fix, ok := usererr.Fix(u.cause); ok {
 		return usererr.WithFix(err, fix)
 	}
+	if u.fix != "" {
+		return usererr.WithFix(err, u.fix)
+	}
 	return err
 }
 
@@ -258,10 +265,10 @@ func (a *app) pollWait(ctx context.Context, keyspace string, safeToStop bool) (u
 	case err != nil:
 		return unanswered(err), nil
 	case !st.Ready:
-		return unmet{text: "the node is not ready: " + strings.Join(st.NotReady, ", "), progress: bootstrapProgress(st)}, nil
+		return unmet{text: "the node is not ready: " + strings.Join(st.NotReady, ", "), progress: bootstrapProgress(st), fix: askDoctor}, nil
 	case safeToStop && !st.SafeToStop:
 		why, err := whyUnsafe(st)
-		return unmet{text: why}, err
+		return unmet{text: why, fix: askDoctor}, err
 	case keyspace == "":
 		return unmet{}, nil
 	}

@@ -41,7 +41,7 @@ func TestHealthCommandsFollowTheVoters(t *testing.T) {
 		s3.kill()
 		s1.awaitStatus("s3", client.MemberFailed)
 		wantResult(t, at("force-leave", "s3"), codeOK)
-		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "2s"), codeTimeout, "server s3 does not answer")
+		wantResult(t, at("wait", "--safe-to-stop", "--timeout", "2s"), codeTimeout, "server s3 does not answer", "'meshkv doctor' shows")
 		wantResult(t, at("doctor"), codeError, "server s3 does not answer", "'meshkv decommission s3'", "failure tolerance: 0 servers")
 		wantResult(t, at("leave"), codeConflict, "too few voters", "loses the quorum of the placement table")
 

@@ -33,7 +33,10 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	}
 	if !ok {
 		text := fmt.Sprintf("%s has no such earlier push; 'meshkv files history %[1]s' lists the pushes", s.addr)
-		if id == "" {
+		switch {
+		case len(snap.Pushes) == 0 && snap.Unreadable == nil:
+			text = fmt.Sprintf("%s has no push; check its name", s.addr)
+		case id == "":
 			text = fmt.Sprintf("no host is known to have run an earlier push of %s; pass --to with a push from 'meshkv files history %[1]s'", s.addr)
 		}
 		return nil, p, usererr.Advised(&usererr.Error{Text: text, Cause: client.ErrNotFound})

@@ -43,6 +43,8 @@ func (d *serviceDefinition) UnmarshalJSON(object []byte) error {
 
 		"taggedaddresses": &d.TaggedAddresses, "ports": &d.Ports,
 
+		"service": unsupported("only a configuration file wraps a definition in it; move its fields up one level"),
+
 		"kind": noServiceMesh, "connect": new(noConnect), "proxy": new(noProxy),
 		"socketpath": onlyForMesh, "ai": onlyForMesh, "namespace": new(onlyDefault), "partition": new(onlyDefault), "locality": onlyForMesh,
 	}.decode(object)

@@ -170,7 +170,7 @@ func TestBlockingKV(t *testing.T) {
 		// The holder of a lock must notice that it is cut off before its session expires.
 		monitor, plain := a1.block("kv/other?consistent"), a1.block("kv/other?stale")
 		c.Net.Isolate("a1")
-		a1.woken(monitor, confirmInterval+eventsTimeout+strongkv.QuorumTimeout, "500 ...")
+		a1.woken(monitor, confirmInterval+eventsTimeout+strongkv.QuorumTimeout, "500 ...'meshkv doctor' shows which servers are down")
 		a1.stop()
 		a1.woken(plain, atOnce, "500 draining...")
 	})

@@ -118,5 +118,8 @@ func errorReply(err error) reply {
 	case errors.Is(err, client.ErrOverloaded):
 		status = http.StatusTooManyRequests
 	}
+	if errors.Is(err, strongkv.ErrQuorumTimeout) || errors.Is(err, client.ErrNoQuorum) {
+		message += "; 'meshkv doctor' shows which servers are down"
+	}
 	return reply{status, typeText, display.RedactTokens([]byte(display.OneLine(message)))}
 }
