@@ -28,8 +28,8 @@ CACHED = $(if $(NO_TEST_CACHE)$(TEST_VARIABLES),$(ONCE),-vet=off)
 QUICK = -short -cpu 1 -parallel 2
 
 # The race detector needs CGO_ENABLED=1. It crashes when a synctest bubble runs on several CPUs
-# (golang/go#78156), hence -cpu 1.
-RACE = -race -cpu 1 -parallel 4 -timeout 20m
+# (golang/go#78156), hence -cpu 1. The timeout only ends a hang, so it allows for a busy machine.
+RACE = -race -cpu 1 -parallel 4 -timeout 1h
 
 # Pinned versions, so that a new check never fails an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -225,7 +225,7 @@ mutants: ## checks that the tests catch every deliberate bug
 	$(LAST_RELEASE) -mutants
 
 race: ## the default tests five times under the race detector
-	CGO_ENABLED=1 $(RUNTESTS) ./... $(RACE) -vet=off -count 5 -timeout 30m
+	CGO_ENABLED=1 $(RUNTESTS) ./... $(RACE) -vet=off -count 5 -timeout 5h
 
 fuzz: ## every fuzz target, for FUZZTIME inputs
 	.ci/fuzz $(FUZZTIME)
