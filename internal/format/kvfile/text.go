@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -18,10 +19,13 @@ const maxText = 1 << 30
 
 const byteOrderMark = "\ufeff"
 
+// backupHeader matches the first line of a file that "meshkv backup" has written.
+var backupHeader = regexp.MustCompile(`^meshkv-backup/[0-9]+\n`)
+
 // OpenText returns the contents of a file as UTF-8 without a byte order mark. It converts UTF-16, and rejects the binary formats
 // that are commonly mistaken for text.
 func OpenText(file io.ReaderAt) (*io.SectionReader, error) {
-	buf := make([]byte, 8)
+	buf := make([]byte, 32)
 	n, err := file.ReadAt(buf, 0)
 	if err != nil && err != io.EOF {
 		return nil, err
@@ -37,6 +41,8 @@ func OpenText(file io.ReaderAt) (*io.SectionReader, error) {
 			text, err = textfile.Decode(text)
 		}
 		return io.NewSectionReader(bytes.NewReader(text), 0, int64(len(text))), err
+	case backupHeader.Match(buf[:n]):
+		return nil, errors.New(`the file is a backup, not an export; load it with "meshkv restore FILE --keyspaces KEYSPACE"`)
 	case isConsulSnapshot(from(0), has("\x1f\x8b")):
 		return nil, errors.New(`the file is a Consul snapshot, which meshkv cannot read; import the output of "consul kv export" instead`)
 	case textfile.IsCompressed(buf[:n]):
@@ -90,4 +96,4 @@ func readLines(r io.Reader) ([]string, error) {
 	return lines, nil
 }
 
-var errZeroByte = errors.New(`found a zero byte, so the file is binary, or UTF-16 without a byte order mark; save text as UTF-8, and load a backup with "meshkv restore"`)
+var errZeroByte = errors.New(`found a zero byte, so the file is binary, or UTF-16 without a byte order mark; save text as UTF-8`)

@@ -19,3 +19,12 @@ func TestConsulSnapshotIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupIsRecognized(t *testing.T) {
+	if _, err := OpenText(strings.NewReader("meshkv-backup/3\n\xab\x00")); err == nil || !strings.Contains(err.Error(), "is a backup") {
+		t.Errorf("got %v, want an error that names the format", err)
+	}
+	if _, err := OpenText(strings.NewReader("meshkv-backup/3=daily\n")); err != nil {
+		t.Errorf("a key that resembles the header: %v", err)
+	}
+}
