@@ -123,7 +123,7 @@ func nodeError(err error) error {
 		return usererr.Usagef("%w", err)
 	}
 	if errors.Is(err, node.ErrWrongCluster) {
-		return usererr.WithFix(err, "check the host after the @, or create a join token there with 'meshkv join-token'")
+		return usererr.WithFix(err, "check the host after the @; if it is correct, run 'meshkv join-token' on that host")
 	}
 	return err
 }

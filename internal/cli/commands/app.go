@@ -164,6 +164,9 @@ func (a *app) rootCommand() *cobra.Command {
 			if typed != unknown.GetSpecifiedShortnames() { // omit the value, which is a secret in Consul's -token=SECRET
 				text = "unknown flag: -" + typed
 			}
+			if cmd.CommandPath() == "meshkv files sync" && (cmd.Flags().Changed("check") || cmd.Flags().Changed("reload")) {
+				text += " (if the command of --check or --reload has arguments, put it in quotes)"
+			}
 		}
 		return usererr.Usagef("%s; %s'%s --help' lists the flags", text, flagHint(cmd, err), cmd.CommandPath())
 	})
@@ -250,9 +253,6 @@ func flagHint(cmd *cobra.Command, err error) string {
 	}
 	if cmd.CommandPath() == "meshkv keyspace set" && typed == "quota" {
 		return "only 'meshkv keyspace create' sets the quota of a strong keyspace, so export the keys and import them into a new one; "
-	}
-	if cmd.CommandPath() == "meshkv files sync" && len(typed) == 1 && (cmd.Flags().Changed("check") || cmd.Flags().Changed("reload")) {
-		return "if the command of --check or --reload has arguments, put it in quotes; "
 	}
 	if typed == formatJSON || typed == formatRaw {
 		return "did you mean -o " + typed + "? "

@@ -46,8 +46,10 @@ func TestFiles(t *testing.T) {
 		expect(codeUnavailable, "…no host syncs…", "files push DIR config/site --stages 100%")
 		expect(codeOK, "added run executable: true @@ line 1 +one dry run: 1 file would change", "files push DIR config/site --dry-run")
 		expect(codeNotFound, "…has no push…", "files status config/site")
-		expect(codeNotFound, "…has no push; check its name", "files rollback config/site")
+		expect(codeNotFound, "…has no push; check the directory's name", "files rollback config/site")
 		expect(codeUsage, "…put it in quotes…", "files sync config/site DIR --reload nginx -s reload")
+		expect(codeUsage, "…put it in quotes…", "files sync config/site DIR --reload pkill -1 nginx")
+		expect(codeUsage, "…put it in quotes…", "files sync config/site DIR --reload systemctl --user reload web")
 		expect(codeOK, "…", "keyspace create locks --mode strong")
 		expect(codeUsage, "…is strong…", "files push DIR locks/site")
 

@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -39,7 +41,15 @@ func TestLockWithoutWaiting(t *testing.T) {
 		if _, err := client.NewKeyspace(m.Client(nil), "jobs").Put(t.Context(), "done.once-per", []byte(time.Now().Format(time.RFC3339)), nil); err != nil {
 			t.Fatal(err)
 		}
-		for _, c := range []*command{lock("jobs/done", "--once-per", "1h", "--", "false"), lock("jobs/exclusive", "--once-per", "1h", "--try", "--", "false")} {
+		broken := filepath.Join(t.TempDir(), "job.cmd") // Windows requires the extension
+		if err := os.WriteFile(broken, []byte("#!/no/python\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		for _, c := range []*command{
+			lock("jobs/done", "--once-per", "1h", "--", "false"),
+			lock("jobs/done", "--once-per", "1h", "--", broken),
+			lock("jobs/exclusive", "--once-per", "1h", "--try", "--", "false"),
+		} {
 			if r := c.run(); r != (result{}) {
 				t.Errorf("got %+v, want a silent success", r)
 			}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
-	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
 )
 
@@ -27,7 +26,7 @@ func (s *Store) Prune(ctx context.Context, keep int) (Freed, error) {
 		return Freed{}, err
 	}
 	if len(snap.Pushes) == 0 {
-		return Freed{}, &usererr.Error{Text: s.addr.String() + " has no push; check its name", Cause: client.ErrNotFound}
+		return Freed{}, s.errNoPush()
 	}
 	snap.Departed = nil
 	uploading, err := s.unusedChunks(ctx, snap.Pushes)

@@ -20,6 +20,10 @@ type Content struct {
 	warnings []string  // about the source directory
 }
 
+func (s *Store) errNoPush() error {
+	return usererr.Advised(&usererr.Error{Text: s.addr.String() + " has no push; check the directory's name", Cause: client.ErrNotFound})
+}
+
 // Load returns the files of an earlier push. The ID "" selects the newest complete push that a host
 // has run, and whose files differ from the current ones.
 func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error) {
@@ -27,16 +31,16 @@ func (s *Store) Load(ctx context.Context, id string) (*Content, plan.Push, error
 	if err != nil {
 		return nil, plan.Push{}, err
 	}
+	if len(snap.Pushes) == 0 && snap.Unreadable == nil {
+		return nil, plan.Push{}, s.errNoPush()
+	}
 	p, ok := snap.Pushes.Find(id)
 	if id == "" {
 		p, ok = s.previous(ctx, snap)
 	}
 	if !ok {
 		text := fmt.Sprintf("%s has no such earlier push; 'meshkv files history %[1]s' lists the pushes", s.addr)
-		switch {
-		case len(snap.Pushes) == 0 && snap.Unreadable == nil:
-			text = fmt.Sprintf("%s has no push; check its name", s.addr)
-		case id == "":
+		if id == "" {
 			text = fmt.Sprintf("no host is known to have run an earlier push of %s; pass --to with a push from 'meshkv files history %[1]s'", s.addr)
 		}
 		return nil, p, usererr.Advised(&usererr.Error{Text: text, Cause: client.ErrNotFound})

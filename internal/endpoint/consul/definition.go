@@ -43,7 +43,7 @@ func (d *serviceDefinition) UnmarshalJSON(object []byte) error {
 
 		"taggedaddresses": &d.TaggedAddresses, "ports": &d.Ports,
 
-		"service": unsupported("only a configuration file wraps a definition in it; move its fields up one level"),
+		"service": unsupported(`put the service's name in "Name", and its other fields beside it, without a wrapper`),
 
 		"kind": noServiceMesh, "connect": new(noConnect), "proxy": new(noProxy),
 		"socketpath": onlyForMesh, "ai": onlyForMesh, "namespace": new(onlyDefault), "partition": new(onlyDefault), "locality": onlyForMesh,

@@ -59,7 +59,7 @@ func TestRejectedRequests(t *testing.T) {
 
 			{"PUT agent/service/register", "400 ..."},
 			{`PUT agent/service/register {"Name":"a","Prot":1}`, `400 invalid request body: unknown field "Prot"...`},
-			{`PUT agent/service/register {"service":{"name":"a"}}`, `400 invalid request body: meshkv does not support the field "service": only...`},
+			{`PUT agent/service/register {"service":{"name":"a"}}`, `400 invalid request body: meshkv does not support the field "service": put the...`},
 			{`PUT agent/service/register {"Name":"a","Port":"80"}`, "400 invalid request body: Port: expected an integer, got string"},
 			{`PUT agent/service/register {"Name":"a","Check":{"Args":["true"]}}`, "400 ...only a service file can define a script check..."},
 			{`PUT agent/service/register {"Name":"a","Check":{"TTL":"10"}}`, "400 ...Check: TTL: expected a duration..."},
