@@ -22,6 +22,7 @@ var (
 // errorMap maps client errors to etcd's errors. etcd clients match on their texts.
 var errorMap = [...]struct{ err, as error }{
 	{strongkv.ErrQuorumTimeout, rpctypes.ErrGRPCTimeout}, // first, because it wraps another error
+	{client.ErrUnknownOutcome, rpctypes.ErrGRPCTimeout},  // wraps the error of a later attempt
 	{client.ErrCompacted, rpctypes.ErrGRPCCompacted},
 	{client.ErrFutureRevision, rpctypes.ErrGRPCFutureRev},
 	{client.ErrNoKeyspace, rpctypes.ErrGRPCNoLeader}, // the keyspace is being removed or created
@@ -32,7 +33,6 @@ var errorMap = [...]struct{ err, as error }{
 	{client.ErrDenied, rpctypes.ErrGRPCPermissionDenied},
 	{client.ErrOverloaded, rpctypes.ErrGRPCRequestTooManyRequests},
 	{client.ErrNoQuorum, rpctypes.ErrGRPCNoLeader},
-	{client.ErrUnknownOutcome, rpctypes.ErrGRPCTimeout},
 }
 
 // grpcError converts err to the gRPC error that etcd would return.
