@@ -192,7 +192,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 	if len(candidates) == 0 {
 		return f.errNoReplica(keyspace)
 	}
-	var err, errFull error
+	var err, errFull, errNoQuorum error
 	maybeApplied := false // an earlier attempt may have applied the write
 	for i := 0; i < len(candidates); i++ {
 		peer := candidates[i]
@@ -214,7 +214,10 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		cancel()
 
 		unknown := errors.Is(peerErr, client.ErrUnknownOutcome)
-		noQuorum := errors.Is(peerErr, client.ErrNoQuorum) && !unknown // not applied; another peer may reach a quorum
+		noQuorum := LacksQuorum(peerErr) // another peer may reach a quorum
+		if noQuorum {
+			errNoQuorum = peerErr
+		}
 		if errors.Is(context.Cause(ctx), errAnswered) {
 			return peerErr // a hedged read was faster, which says nothing against this peer
 		}
@@ -237,6 +240,9 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 				f.Prefer(keyspace, peer)
 				return nil
 			}
+			if Unreached(peerErr) {
+				peerErr = cmp.Or(errNoQuorum, peerErr)
+			}
 			return withOutcome(maybeApplied, peerErr)
 		}
 
@@ -245,16 +251,14 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 			others := slices.DeleteFunc(f.rank(keyspace), func(other string) bool { return other == peer || slices.Contains(except, other) })
 			candidates = append([]string{peer}, others...)
 		}
-		if err = peerErr; !noQuorum {
-			// The peer's error usually repeats that a node is not reachable.
-			text := peerErr.Error()
-			if cause, ok := (oldmessage.NotReachable + ": ").After(peerErr); ok {
-				text = cause
-			}
-			err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})
+		// The peer's error usually repeats that a node is not reachable.
+		text := peerErr.Error()
+		if cause, ok := (oldmessage.NotReachable + ": ").After(peerErr); ok {
+			text = cause
 		}
+		err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})
 	}
-	return withOutcome(maybeApplied, cmp.Or(errFull, err))
+	return withOutcome(maybeApplied, cmp.Or(errFull, errNoQuorum, err)) // a live server's answer names the cause
 }
 
 // errNoReplica explains that no replica of keyspace is alive.
@@ -296,4 +300,9 @@ func Unreached(err error) bool {
 	}
 	return errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrJoining) ||
 		errors.Is(err, client.ErrDraining) || errors.Is(err, client.ErrClosed)
+}
+
+// LacksQuorum reports whether err means that a server found no quorum, and certainly did not apply the request.
+func LacksQuorum(err error) bool {
+	return errors.Is(err, client.ErrNoQuorum) && !errors.Is(err, client.ErrUnknownOutcome)
 }

@@ -37,17 +37,10 @@ func TestFailover(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := New(Config{Logger: slog.New(slog.DiscardHandler), Path: func(string) mesh.Path { return mesh.Path{} }})
-				f.cfg.Replicas = func(string) []*peers.Member {
-					return []*peers.Member{{Name: "a", Status: mesh.StatusAlive}, {Name: "b", Status: mesh.StatusAlive}}
-				}
-				ready := make(chan struct{})
-				close(ready)
-				a, b := &peerConn{ready: ready}, &peerConn{ready: ready}
-				f.conns["a"], f.conns["b"] = a, b
+				f := newWithTwoReplicas()
 				var asked []string
 				op := func(ctx context.Context, conn *peerConn) error {
-					if conn == b {
+					if conn.peer == "b" {
 						asked = append(asked, "b")
 						return nil
 					}
@@ -65,6 +58,62 @@ func TestFailover(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A server that is down must not hide the answer of a live one, whichever is tried last.
+func TestNoQuorumOutranksUnreachable(t *testing.T) {
+	noQuorum, down, unknown := client.ErrNoQuorum, client.ErrUnavailable, client.ErrUnknownOutcome
+	for _, c := range []struct {
+		name                string
+		policy              retryPolicy
+		delay               time.Duration // of each answer
+		first, second, want error
+	}{
+		{"live server first", idempotentWrite, 0, noQuorum, down, noQuorum},
+		{"live server last", idempotentWrite, 0, down, noQuorum, noQuorum},
+		{"at the deadline", plainWrite, 6 * time.Second, noQuorum, down, noQuorum},
+		{"hedged read", longRead, AttemptTimeout + time.Second, noQuorum, down, noQuorum},
+		{"unknown outcome first", idempotentWrite, 0, unknown, noQuorum, unknown},
+		{"unknown outcome last", idempotentWrite, 0, noQuorum, unknown, unknown},
+		{"unknown outcome of a plain write", plainWrite, 0, noQuorum, unknown, unknown},
+		{"a result", plainWrite, 0, noQuorum, client.ErrConflict, client.ErrConflict},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newWithTwoReplicas()
+				answers := map[string]error{"a": c.first, "b": c.second}
+				call := func(_ context.Context, conn *peerConn) error {
+					time.Sleep(c.delay)
+					return answers[conn.peer]
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+				defer cancel()
+				var err error
+				if c.policy == longRead {
+					_, err = f.hedge(ctx, "ks", nil, func(ctx context.Context, conn *peerConn) (client.Reply, error) {
+						return client.Reply{}, call(ctx, conn)
+					})
+				} else {
+					err = f.try(ctx, "ks", c.policy, call)
+				}
+				if !errors.Is(err, c.want) || errors.Is(err, unknown) != (c.want == unknown) {
+					t.Errorf("got %v, want %v", err, c.want)
+				}
+			})
+		})
+	}
+}
+
+// newWithTwoReplicas returns a Forwarder that is connected to the replicas a and b.
+func newWithTwoReplicas() *Forwarder {
+	f := New(Config{Logger: slog.New(slog.DiscardHandler), Path: func(string) mesh.Path { return mesh.Path{} }})
+	f.cfg.Replicas = func(string) []*peers.Member {
+		return []*peers.Member{{Name: "a", Status: mesh.StatusAlive}, {Name: "b", Status: mesh.StatusAlive}}
+	}
+	ready := make(chan struct{})
+	close(ready)
+	f.conns["a"], f.conns["b"] = &peerConn{peer: "a", ready: ready}, &peerConn{peer: "b", ready: ready}
+	return f
 }
 
 // The replica set is cached between calls, and looked up again when the first replica fails.

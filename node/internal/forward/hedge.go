@@ -59,6 +59,9 @@ func (f *Forwarder) hedge(ctx context.Context, keyspace string, busy []string, r
 		return reply, err
 	}
 	<-otherDone
+	if LacksQuorum(err) && Unreached(otherErr) {
+		return reply, err
+	}
 	return otherReply, otherErr
 }
 

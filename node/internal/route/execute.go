@@ -144,13 +144,13 @@ func (t *target) dropped(ctx context.Context, replica *replicas.Replica, err err
 }
 
 // awaitLocalFallback reports whether a forwarded call that failed with err can run
-// locally instead. That is possible if no other server was ready, and this server is
+// locally instead. That is possible if no other server was ready and had a quorum, and this server is
 // about to open its own Raft replica, as when all servers start at the same time.
 // awaitLocalFallback then waits for that replica to open.
 func (t *target) awaitLocalFallback(ctx context.Context, p placement, err error) bool {
-	if !p.awaitLocal || !forward.Unreached(err) {
+	if !p.awaitLocal || !forward.Unreached(err) && !forward.LacksQuorum(err) {
 		return false
 	}
 	_, ok := t.router.cfg.Strong.AwaitLocal(ctx, t.name)
-	return ok
+	return ok && ctx.Err() == nil
 }
