@@ -28,8 +28,8 @@ CACHED = $(if $(NO_TEST_CACHE)$(TEST_VARIABLES),$(ONCE),-vet=off)
 QUICK = -short -cpu 1 -parallel 2
 
 # The race detector needs CGO_ENABLED=1. It crashes when a synctest bubble runs on several CPUs
-# (golang/go#78156), hence -cpu 1. The timeout only ends a hang, so it allows for a busy machine.
-RACE = -race -cpu 1 -parallel 4 -timeout 1h
+# (golang/go#78156), hence -cpu 1.
+RACE = -race -cpu 1 -parallel 4
 
 # Pinned versions, so that a new check never fails an old commit.
 STATICCHECK = honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -108,7 +108,7 @@ CONCURRENT = $(CLUSTER_TESTS:%=$(MODULE)/%) \
 	$(or $(shell go list -e -f '{{range .Imports}}{{if eq . "context" "sync"}}{{println $$.ImportPath}}{{end}}{{end}}' ./...),$(error go list failed))
 
 test-race: ## the concurrent packages under the race detector
-	@CGO_ENABLED=1 $(RUNTESTS) $(call slow-first,$(filter $(CONCURRENT),$(TESTED))) $(ONCE) $(RACE) -short
+	@CGO_ENABLED=1 $(RUNTESTS) $(call slow-first,$(filter $(CONCURRENT),$(TESTED))) $(ONCE) $(RACE) -short -timeout 20m
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
@@ -174,11 +174,11 @@ test-race-all: test-race-slow test-race-rest ## test-full and the benchmarks' ow
 SLOWEST = $(addprefix $(MODULE)/,$(wordlist 1,4,$(SLOW)))
 
 test-race-slow:
-	@CGO_ENABLED=1 $(RUNTESTS) $(SLOWEST) $(ONCE) $(RACE)
+	@CGO_ENABLED=1 $(RUNTESTS) $(SLOWEST) $(ONCE) $(RACE) -timeout 1h
 
 test-race-rest:
-	@CGO_ENABLED=1 $(WORKSPACE) $(RUNTESTS) $(call slow-first,$(filter-out $(SLOWEST),$(TESTED))) $(ONCE) $(RACE)
-	CGO_ENABLED=1 $(RUNTESTS) -C bench ./... $(ONCE) $(RACE)
+	@CGO_ENABLED=1 $(WORKSPACE) $(RUNTESTS) $(call slow-first,$(filter-out $(SLOWEST),$(TESTED))) $(ONCE) $(RACE) -timeout 1h
+	CGO_ENABLED=1 $(RUNTESTS) -C bench ./... $(ONCE) $(RACE) -timeout 1h
 
 test-fleet: ## 300 nodes in virtual time
 	$(RUNTESTS) ./internal/testutil/nodetest $(ONCE) -timeout 30m -run TestFleet -fleet 300
