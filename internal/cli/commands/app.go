@@ -164,7 +164,7 @@ func (a *app) rootCommand() *cobra.Command {
 			if typed != unknown.GetSpecifiedShortnames() { // omit the value, which is a secret in Consul's -token=SECRET
 				text = "unknown flag: -" + typed
 			}
-			if cmd.CommandPath() == "meshkv files sync" && (cmd.Flags().Changed("check") || cmd.Flags().Changed("reload")) {
+			if cmd.CommandPath() == "meshkv files sync" && (isOneWord(cmd, "check") || isOneWord(cmd, "reload")) {
 				text += " (if the command of --check or --reload has arguments, put it in quotes)"
 			}
 		}
@@ -236,6 +236,11 @@ func applyEnv(flags *pflag.FlagSet, env func(string) (string, bool)) (errs []err
 		}
 	})
 	return errs
+}
+
+// isOneWord reports whether the value of a flag is a single word, as it is if the shell has split a command that lacks quotes.
+func isOneWord(cmd *cobra.Command, flag string) bool {
+	return len(strings.Fields(cmd.Flag(flag).Value.String())) == 1
 }
 
 // flagHint suggests a flag of cmd in place of the one that err reports as unknown.

@@ -50,6 +50,9 @@ func TestFiles(t *testing.T) {
 		expect(codeUsage, "…put it in quotes…", "files sync config/site DIR --reload nginx -s reload")
 		expect(codeUsage, "…put it in quotes…", "files sync config/site DIR --reload pkill -1 nginx")
 		expect(codeUsage, "…put it in quotes…", "files sync config/site DIR --reload systemctl --user reload web")
+		if r := bed.meshkv("files", "sync", "config/site", target, "--reload", "nginx -s reload", "--onec"); r.code != codeUsage || strings.Contains(r.stderr, "quotes") {
+			t.Errorf("a mistyped flag after a quoted command: got %+v, want a usage error that does not suggest quotes", r)
+		}
 		expect(codeOK, "…", "keyspace create locks --mode strong")
 		expect(codeUsage, "…is strong…", "files push DIR locks/site")
 
