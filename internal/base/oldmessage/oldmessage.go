@@ -34,6 +34,7 @@ const (
 	SchemaNotJSON Message = "the schema is not valid JSON"
 	NoKeyspace    Message = "not found: no such keyspace"
 	NotReachable  Message = "node not reachable"
+	NoQuorum      Message = "no quorum"
 	Deadline      Message = ": context deadline exceeded"
 )
 

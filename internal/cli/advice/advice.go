@@ -140,7 +140,7 @@ const unknownOutcome = "the write may or may not have been applied: read the key
 // forClass returns the advice for the class of a node's error.
 func forClass(err error, command string) string {
 	sent := oldmessage.FromNode(err)
-	unreachable := errors.Is(err, client.ErrUnavailable) || oldmessage.NotReachable.In(sent) // a node sends only one class
+	unreachable := errors.Is(err, client.ErrUnavailable) || oldmessage.NotReachable.In(sent) || oldmessage.NoQuorum.In(sent) // a node sends only one class
 	switch {
 	case oldmessage.BootstrapServers.In(sent), oldmessage.Keyspaces.In(sent): // the message already suggests an action
 	case errors.Is(err, client.ErrUnknownOutcome) && unreachable:

@@ -74,6 +74,8 @@ func TestLine(t *testing.T) {
 		// These cases use the sources of the messages, so they fail if a source is reworded.
 		{"node's deadline", sent("timeout", fmt.Errorf("timeout: %w", context.DeadlineExceeded)), "timeout; a larger --timeout allows more time"},
 		{"node's keyspace", sent("not_found", client.ErrNoKeyspace), "not found: no such keyspace; " + findKeyspace},
+		{"node's quorum", sent("unknown_outcome", fmt.Errorf("%w: %w", client.ErrUnknownOutcome, client.ErrNoQuorum)), "outcome unknown: no quorum; a node that the write needs " +
+			"did not answer, and a strong keyspace may have lost its quorum: 'meshkv doctor' shows which nodes are down; " + unknownOutcome},
 		{"node's data types", sent("needs_eventual", client.ErrTypes("s")), "not offered by strong keyspaces: keyspace s is strong and has plain keys only, " +
 			"no counters, sets or other data types: use a transaction ('meshkv txn'), or an eventual keyspace"},
 
