@@ -161,11 +161,11 @@ func (s *strongHandle) retryTracking(ctx context.Context, c *StrongCall, inFligh
 		case unknown:
 			unknownErr, *inFlight = err, true
 		case late, isTransient(err):
-		// The keyspace gave a final result, so stop retrying. ErrNotFound is not final
-		// if an earlier attempt had an unknown outcome. It may come from a node that
-		// has not learned of the keyspace yet, and so does not show whether the earlier
-		// attempt was applied.
-		case isDefinitive(err) && (unknownErr == nil || !errors.Is(err, ErrNotFound)):
+		// The keyspace gave a final result, so stop retrying. ErrNotFound and ErrNotUpgraded
+		// are not final if an earlier attempt had an unknown outcome. A node may return them
+		// from its own view of the cluster, without asking the keyspace, so they do not show
+		// whether the earlier attempt was applied.
+		case isDefinitive(err) && (unknownErr == nil || !isAny(err, ErrNotFound, ErrNotUpgraded)):
 			return StrongReply{}, err
 		default:
 			return StrongReply{}, outcomeError(unknownErr, err)

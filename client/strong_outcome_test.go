@@ -107,6 +107,7 @@ func TestUnknownOutcomeOnlyWhileUnresolved(t *testing.T) {
 		{"unknown once, then full", put, []error{client.ErrUnknownOutcome, client.ErrFull}, client.ErrUnknownOutcome, nil},
 		{"unknown once, then refused by the keyspace", put, []error{client.ErrUnknownOutcome, client.ErrConflict}, client.ErrConflict, client.ErrUnknownOutcome},
 		{"unknown once, then a node that lacks the keyspace", put, []error{client.ErrUnknownOutcome, client.ErrNotFound}, client.ErrUnknownOutcome, nil},
+		{"unknown once, then a node that sees an old member", put, []error{client.ErrUnknownOutcome, client.ErrNotUpgraded}, client.ErrUnknownOutcome, client.ErrNotUpgraded},
 		{"out of time", put, []error{context.DeadlineExceeded}, client.ErrUnknownOutcome, nil},
 		{"a read out of time", get, []error{context.DeadlineExceeded}, client.ErrTimeout, client.ErrUnknownOutcome},
 		{"denied", put, []error{client.ErrDenied}, client.ErrDenied, client.ErrUnknownOutcome},

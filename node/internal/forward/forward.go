@@ -217,6 +217,8 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		noQuorum := LacksQuorum(peerErr) // another peer may reach a quorum
 		if noQuorum {
 			errNoQuorum = peerErr
+		} else if errors.Is(peerErr, client.ErrOverloaded) { // this server is alive too, and may have a quorum
+			errNoQuorum = nil
 		}
 		if errors.Is(context.Cause(ctx), errAnswered) {
 			return peerErr // a hedged read was faster, which says nothing against this peer
@@ -285,11 +287,22 @@ func listNames(members []*peers.Member) string {
 }
 
 // withOutcome makes err match client.ErrUnknownOutcome if the write may have been applied.
+// If err rejects the write, only its text remains, because a caller that matched it would
+// conclude that the write had no effect.
 func withOutcome(maybeApplied bool, err error) error {
-	if !maybeApplied || errors.Is(err, client.ErrUnknownOutcome) {
+	switch {
+	case !maybeApplied || errors.Is(err, client.ErrUnknownOutcome):
 		return err
+	case isResult(err):
+		return fmt.Errorf("%w: %v", client.ErrUnknownOutcome, err)
 	}
 	return fmt.Errorf("%w: %w", client.ErrUnknownOutcome, err)
+}
+
+// isResult reports whether err is a replica's verdict on a request, rather than the failure to get one.
+func isResult(err error) bool {
+	is := func(target error) bool { return errors.Is(err, target) }
+	return !Unreached(err) && !slices.ContainsFunc([]error{client.ErrNoQuorum, client.ErrOverloaded, client.ErrTimeout, context.DeadlineExceeded, context.Canceled}, is)
 }
 
 // Unreached reports whether err means that a node could not serve a request and certainly

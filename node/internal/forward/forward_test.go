@@ -76,6 +76,7 @@ func TestNoQuorumOutranksUnreachable(t *testing.T) {
 		{"unknown outcome first", idempotentWrite, 0, unknown, noQuorum, unknown},
 		{"unknown outcome last", idempotentWrite, 0, noQuorum, unknown, unknown},
 		{"unknown outcome of a plain write", plainWrite, 0, noQuorum, unknown, unknown},
+		{"overloaded server last", shortRead, 0, noQuorum, client.ErrOverloaded, client.ErrOverloaded},
 		{"a result", plainWrite, 0, noQuorum, client.ErrConflict, client.ErrConflict},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -101,6 +102,18 @@ func TestNoQuorumOutranksUnreachable(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// The rejection of a retry does not show that the first attempt had no effect, so callers must not be able to act on it.
+func TestUnknownOutcomeHidesALaterRejection(t *testing.T) {
+	for _, rejection := range []error{client.ErrNoKeyspace, client.ErrNotUpgraded, client.ErrDenied, &client.ConflictError{}} {
+		f := newWithTwoReplicas()
+		answers := map[string]error{"a": client.ErrUnknownOutcome, "b": rejection}
+		err := f.try(t.Context(), "ks", idempotentWrite, func(_ context.Context, conn *peerConn) error { return answers[conn.peer] })
+		if !errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, rejection) || client.Detail(err) != "" {
+			t.Errorf("got %q with the detail %q, want an error that matches only ErrUnknownOutcome", err, client.Detail(err))
+		}
 	}
 }
 

@@ -67,9 +67,5 @@ func (f *Forwarder) hedge(ctx context.Context, keyspace string, busy []string, r
 
 // answered reports whether err is the result of a read, rather than the failure to get one.
 func answered(ctx context.Context, err error) bool {
-	if err == nil {
-		return true
-	}
-	unable := Unreached(err) || errors.Is(err, client.ErrNoQuorum) || errors.Is(err, client.ErrOverloaded)
-	return !unable && !errors.Is(err, client.ErrTimeout) && ctx.Err() == nil
+	return err == nil || isResult(err) && ctx.Err() == nil
 }
