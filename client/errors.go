@@ -92,6 +92,9 @@ func remoteError(f *wire.Failure) error {
 	if f.Code == "write_concern" {
 		return &nodeError{f.Message, &WriteConcernError{Acked: int(min(f.Acked, math.MaxInt32)), Want: int(min(f.Want, math.MaxInt32))}}
 	}
+	if f.Code == "unknown_outcome" { // a node of version 0.5 may add the detail of a rejected retry
+		return &nodeError{f.Message, ErrUnknownOutcome}
+	}
 	if f.Detail == NoKeyspaceDetail && f.Code == "joining" {
 		return &nodeError{f.Message, errors.Join(ErrJoining, ErrNoKeyspace)}
 	}

@@ -24,3 +24,13 @@ func TestErrorBySettings(t *testing.T) {
 		}
 	}
 }
+
+// A detail that describes a rejected retry must not replace the unknown outcome of the first attempt.
+func TestUnknownOutcomeIgnoresDetail(t *testing.T) {
+	for _, rejection := range []error{ErrNoKeyspace, ErrNotUpgraded, &ConflictError{Version{Seq: 1}}} {
+		got := remoteError(&wire.Failure{Code: "unknown_outcome", Detail: Detail(rejection)})
+		if !errors.Is(got, ErrUnknownOutcome) || isDefinitive(got) {
+			t.Errorf("an unknown outcome with the detail of %q arrives as %#v", rejection, got)
+		}
+	}
+}

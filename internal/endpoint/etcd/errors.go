@@ -22,7 +22,7 @@ var (
 // errorMap maps client errors to etcd's errors. etcd clients match on their texts.
 var errorMap = [...]struct{ err, as error }{
 	{strongkv.ErrQuorumTimeout, rpctypes.ErrGRPCTimeout}, // first, because it wraps another error
-	{client.ErrUnknownOutcome, rpctypes.ErrGRPCTimeout},  // wraps the error of a later attempt
+	{client.ErrUnknownOutcome, rpctypes.ErrGRPCTimeout},  // may wrap its cause
 	{client.ErrCompacted, rpctypes.ErrGRPCCompacted},
 	{client.ErrFutureRevision, rpctypes.ErrGRPCFutureRev},
 	{client.ErrNoKeyspace, rpctypes.ErrGRPCNoLeader}, // the keyspace is being removed or created
