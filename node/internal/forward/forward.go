@@ -192,7 +192,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 	if len(candidates) == 0 {
 		return f.errNoReplica(keyspace)
 	}
-	var err, errFull, errNoQuorum error
+	var err, errFull, errOverloaded, errNoQuorum error
 	maybeApplied := false // an earlier attempt may have applied the write
 	for i := 0; i < len(candidates); i++ {
 		peer := candidates[i]
@@ -217,8 +217,6 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 		noQuorum := LacksQuorum(peerErr) // another peer may reach a quorum
 		if noQuorum {
 			errNoQuorum = peerErr
-		} else if errors.Is(peerErr, client.ErrOverloaded) { // this server is alive too, and may have a quorum
-			errNoQuorum = nil
 		}
 		if errors.Is(context.Cause(ctx), errAnswered) {
 			return peerErr // a hedged read was faster, which says nothing against this peer
@@ -243,7 +241,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 				return nil
 			}
 			if Unreached(peerErr) {
-				peerErr = cmp.Or(errNoQuorum, peerErr)
+				peerErr = cmp.Or(errOverloaded, errNoQuorum, peerErr)
 			}
 			return withOutcome(maybeApplied, peerErr)
 		}
@@ -259,8 +257,11 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 			text = cause
 		}
 		err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})
+		if errors.Is(peerErr, client.ErrOverloaded) { // this server may have the quorum that another one lacks
+			errOverloaded = err
+		}
 	}
-	return withOutcome(maybeApplied, cmp.Or(errFull, errNoQuorum, err)) // a live server's answer names the cause
+	return withOutcome(maybeApplied, cmp.Or(errFull, errOverloaded, errNoQuorum, err)) // a live server's answer names the cause
 }
 
 // errNoReplica explains that no replica of keyspace is alive.
