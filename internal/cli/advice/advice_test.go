@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -52,6 +53,13 @@ func TestAdviceDependsOnValues(t *testing.T) {
 		if got := Line(lookalike, Invocation{}); got != display.OneLine(lookalike.Error()) {
 			t.Errorf("the text of %q alone gets advice: %q", c.cause, got)
 		}
+	}
+}
+
+// The general advice, to read the key, does not suit the removal of a keyspace.
+func TestAdviceForRemovalWithUnknownOutcome(t *testing.T) {
+	if got := Line(client.ErrUnknownOutcome, Invocation{Command: "keyspace rm"}); !strings.Contains(got, "'meshkv keyspace ls --removed'") {
+		t.Errorf("got %q, want the advice to list the removed keyspaces", got)
 	}
 }
 

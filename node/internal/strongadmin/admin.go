@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/internal/base/coldsort"
 	"github.com/meshkv/meshkv/internal/base/features"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/peers"
@@ -63,7 +64,7 @@ var clientErrors = []struct{ from, to error }{
 func toClientError(err error) error {
 	for _, e := range clientErrors {
 		if errors.Is(err, e.from) {
-			return fmt.Errorf("%w: %w", e.to, err)
+			return fmt.Errorf("%w: %s%.0w", e.to, oldmessage.Detail(err, e.to.Error()), err) // matches both, and names the class once
 		}
 	}
 	return err
