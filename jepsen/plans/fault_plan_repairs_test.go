@@ -5,6 +5,7 @@ package plans
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/operator"
 )
 
@@ -56,11 +58,16 @@ type mistake struct {
 	split         bool // it was made in a partition; exact then applies to a keeper on each side
 }
 
-// mark returns a time that no write is close to.
-func mark() string {
+// mark returns a time that no write is close to. A sole member cannot notice that its clock is
+// wrong, so its operator reads that clock, to which the history's times refer.
+func (r *faultRun) mark() string {
 	time.Sleep(500 * time.Millisecond)
 	defer time.Sleep(500 * time.Millisecond)
-	return time.Now().UTC().Format(time.RFC3339Nano)
+	now := time.Now()
+	if len(r.nodes) == 1 {
+		now = r.nodes[0].sys.Machine.Now()
+	}
+	return now.UTC().Format(time.RFC3339Nano)
 }
 
 func (r *faultRun) exportFile(keyspace string) string {
@@ -71,7 +78,7 @@ func (r *faultRun) exportFile(keyspace string) string {
 func (r *faultRun) save(s operator.Step) (skipped string) {
 	at := r.operatorAt(s)
 	r.historyAtRisk = !r.verifyUnlessFaulty()
-	r.saved = &savePoint{snapshot: r.snapshot(), time: mark()}
+	r.saved = &savePoint{snapshot: r.snapshot(), time: r.mark()}
 	if f := r.feature(movedFeature); f != nil {
 		r.saved.movedTo = f.keyspace
 	}
@@ -138,7 +145,7 @@ func (r *faultRun) makeMistake(s operator.Step) (skipped string) {
 		r.endLastingFault()
 	}
 	m := &mistake{exact: r.verifyUnlessFaulty()}
-	m.before, m.since = r.snapshot(), mark()
+	m.before, m.since = r.snapshot(), r.mark()
 	if s.Has(operator.Overwrite) || subject.record == pushRecord {
 		for _, key := range subject.keys() {
 			if subject.touch == nil || subject.model[key].Confirmed() {
@@ -160,7 +167,7 @@ func (r *faultRun) makeMistake(s operator.Step) (skipped string) {
 			return operator.Values{operator.Absent}
 		})
 	}
-	m.until = mark()
+	m.until = r.mark()
 	r.verifyUnlessFaulty()
 	m.after, r.mistake = r.snapshot(), m
 	return ""
@@ -184,7 +191,7 @@ func (r *faultRun) makeMistakeInPartition(s operator.Step, subject *feature) {
 	}
 	writeOwnKeys()
 	m := &mistake{split: true, exact: !r.historyAtRisk && r.plan.Partial+r.plan.NAT == 0} // otherwise a side may have no history
-	m.before, m.since = r.snapshot(), mark()
+	m.before, m.since = r.snapshot(), r.mark()
 	for model, then := range m.before {
 		if final := then.Final(); m.exact && len(final) == 1 {
 			then.Confirm(final[0])
@@ -192,7 +199,7 @@ func (r *faultRun) makeMistakeInPartition(s operator.Step, subject *feature) {
 		}
 	}
 	writeOwnKeys()
-	m.until = mark()
+	m.until = r.mark()
 	f.heal()
 	r.extendFaults(0)
 	r.cover(subject.name, s)
@@ -290,7 +297,9 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 		res = r.succeed(at, "restore", r.backup.path, "--keyspaces", keyspace, "--wins", wins, fmt.Sprint("--exact=", p.deletes))
 	}
 	// The manual allows a gap in the history. In a strong keyspace, that of a fast clock lasts until its time is reached.
-	if mayHaveGap := r.historyAtRisk || r.clockWasWrong && strings.Contains(res.stderr, "a node with a wrong clock"); res.code != codeError || !mayHaveGap {
+	gap := res.code == codeError && (r.historyAtRisk || r.clockWasWrong && strings.Contains(res.stderr, "a node with a wrong clock"))
+	markedByFastClock := res.code == codeUsage && r.clockWasWrong && strings.Contains(res.stderr, "is in the future")
+	if !gap && !markedByFastClock {
 		r.require(res)
 	}
 	r.rewrite(s, slices.DeleteFunc(slices.Clone(features), func(f *feature) bool { return f == moved }), res, e)
@@ -354,6 +363,40 @@ func (r *faultRun) restoreCluster(s operator.Step) (skipped string) {
 // restoreAdvice matches the commands that complete a "keyspace restore".
 var restoreAdvice = regexp.MustCompile(`'meshkv (keyspace restore [^']* --(?:nx-keys|late-writes)[^']*)'`)
 
+// removeKeyspace runs "keyspace rm". If a fault leaves the outcome unknown, it follows the advice to check first,
+// because a repetition would remove the keyspace that the clients have created since.
+func (r *faultRun) removeKeyspace(at *managedNode, keyspace string) {
+	if r.disturbed(time.Now()) {
+		start := make(map[string]time.Time) // by the clock of each node, since any of them may record the removal
+		for _, n := range r.nodes {
+			start[n.name] = n.sys.Machine.Now()
+		}
+		res := r.runAtServerIfDenied(at, "keyspace", "rm", keyspace)
+		if res.code == codeOK {
+			return
+		}
+		r.awaitRecovery()
+		isThisRemoval := func(k client.RemovedKeyspace) bool {
+			since, ok := start[k.Node]
+			return ok && k.Name == keyspace && !k.At.Before(since)
+		}
+		if strings.Contains(res.stderr, "may or may not have been removed") && slices.ContainsFunc(r.listRemoved(at), isThisRemoval) {
+			return
+		}
+	}
+	if res := r.attempt(at, "keyspace", "rm", keyspace); res.code != codeNotFound { // a repetition may find it removed
+		r.require(res)
+	}
+}
+
+func (r *faultRun) listRemoved(at *managedNode) []client.RemovedKeyspace {
+	var list struct{ Removed []client.RemovedKeyspace }
+	if err := json.Unmarshal([]byte(r.succeed(at, "keyspace", "ls", "--removed", "-o", "json").stdout), &list); err != nil {
+		r.t.Fatal(err)
+	}
+	return list.Removed
+}
+
 // removeAndRestore removes a keyspace by mistake, and restores it. Its applications must find
 // everything again, including what they wrote in between.
 func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
@@ -366,9 +409,7 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 		r.endLastingFault()
 		r.pass(time.Until(r.faultsEnd))
 	}
-	if res := r.attempt(at, "keyspace", "rm", keyspace); res.code != codeNotFound { // a repetition may find it removed
-		r.require(res)
-	}
+	r.removeKeyspace(at, keyspace)
 	time.Sleep(time.Second)
 	if s.Has(operator.Busy) {
 		r.removed = keyspace
