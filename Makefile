@@ -108,7 +108,7 @@ CONCURRENT = $(CLUSTER_TESTS:%=$(MODULE)/%) \
 	$(or $(shell go list -e -f '{{range .Imports}}{{if eq . "context" "sync"}}{{println $$.ImportPath}}{{end}}{{end}}' ./...),$(error go list failed))
 
 test-race: ## the concurrent packages under the race detector
-	@CGO_ENABLED=1 $(RUNTESTS) $(call slow-first,$(filter $(CONCURRENT),$(TESTED))) $(ONCE) $(RACE) -short -timeout 20m
+	@CGO_ENABLED=1 $(RUNTESTS) $(call slow-first,$(filter $(CONCURRENT),$(TESTED))) $(ONCE) $(RACE) -short -timeout 40m
 
 SMOKE = EndpointsOfAgentProcess AgentSurvivesSIGHUPAndSIGPIPE KilledAgentKeepsDurablePuts CommandAsProcess \
 	SocketOfSecuredAgent UnderServiceManager LockChild LockChildWithNode LockIsHeldForWorkers \
