@@ -241,7 +241,7 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 				return nil
 			}
 			if Unreached(peerErr) {
-				peerErr = cmp.Or(errOverloaded, errNoQuorum, peerErr)
+				peerErr = cmp.Or(quorumError(errNoQuorum, errOverloaded), peerErr)
 			}
 			return withOutcome(maybeApplied, peerErr)
 		}
@@ -257,11 +257,20 @@ func (f *Forwarder) try(ctx context.Context, keyspace string, policy retryPolicy
 			text = cause
 		}
 		err = fmt.Errorf("%w: forward the request for keyspace %s to node %s: %w", client.ErrUnavailable, keyspace, peer, &usererr.Error{Text: text, Cause: peerErr})
-		if errors.Is(peerErr, client.ErrOverloaded) { // this server may have the quorum that another one lacks
+		if errors.Is(peerErr, client.ErrOverloaded) {
 			errOverloaded = err
 		}
 	}
-	return withOutcome(maybeApplied, cmp.Or(errFull, errOverloaded, errNoQuorum, err)) // a live server's answer names the cause
+	return withOutcome(maybeApplied, cmp.Or(errFull, quorumError(errNoQuorum, errOverloaded), err)) // a live server's answer names the cause
+}
+
+// quorumError returns the error to report if a server has found no quorum, and otherwise nil.
+// An overloaded server takes precedence, because it may have the quorum that the other one lacks.
+func quorumError(errNoQuorum, errOverloaded error) error {
+	if errNoQuorum == nil {
+		return nil
+	}
+	return cmp.Or(errOverloaded, errNoQuorum)
 }
 
 // errNoReplica explains that no replica of keyspace is alive.

@@ -77,6 +77,7 @@ func TestNoQuorumOutranksUnreachable(t *testing.T) {
 		{"unknown outcome last", idempotentWrite, 0, noQuorum, unknown, unknown},
 		{"unknown outcome of a plain write", plainWrite, 0, noQuorum, unknown, unknown},
 		{"overloaded server first", shortRead, 0, client.ErrOverloaded, noQuorum, client.ErrOverloaded},
+		{"overloaded server, then a dead one", shortRead, 0, client.ErrOverloaded, client.ErrDraining, client.ErrDraining},
 		{"overloaded server last", shortRead, 0, noQuorum, client.ErrOverloaded, client.ErrOverloaded},
 		{"a result", plainWrite, 0, noQuorum, client.ErrConflict, client.ErrConflict},
 	} {
