@@ -66,6 +66,7 @@ func (r *faultRun) mark() string {
 	now := time.Now()
 	if len(r.nodes) == 1 {
 		now = r.nodes[0].sys.Machine.Now()
+		r.markedAhead = r.markedAhead || now.After(time.Now())
 	}
 	return now.UTC().Format(time.RFC3339Nano)
 }
@@ -298,7 +299,7 @@ func (r *faultRun) repair(s operator.Step) (skipped string) {
 	}
 	// The manual allows a gap in the history. In a strong keyspace, that of a fast clock lasts until its time is reached.
 	gap := res.code == codeError && (r.historyAtRisk || r.clockWasWrong && strings.Contains(res.stderr, "a node with a wrong clock"))
-	markedByFastClock := res.code == codeUsage && r.clockWasWrong && strings.Contains(res.stderr, "is in the future")
+	markedByFastClock := res.code == codeUsage && r.markedAhead && strings.Contains(res.stderr, "is in the future")
 	if !gap && !markedByFastClock {
 		r.require(res)
 	}

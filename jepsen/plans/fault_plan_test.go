@@ -139,6 +139,7 @@ type faultRun struct {
 	removed             string          // the keyspace that is removed and not restored yet, if any
 	historyAtRisk       bool            // the history may have a gap after the save point
 	clockWasWrong       bool
+	markedAhead         bool // mark has read a clock that was ahead
 	crashedOnFaultyDisk bool
 }
 
