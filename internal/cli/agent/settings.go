@@ -107,6 +107,7 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Advertise, "advertise", "", "HOST:PORT at which other nodes can reach this node (default: derived from --bind)")
 	f.StringVar(&s.HTTP, "http", d.HTTP, "HOST:PORT to listen on for the client API, or 'off' to disable it")
 	f.StringSliceVar(&s.Join, "join", nil, "comma-separated HOST[:PORT] of nodes to join (default port 7950); they need not be up yet. For a secured cluster, pass the TOKEN@HOST that 'meshkv join-token' prints")
+	redactCloudQueries(f.Lookup("join"))
 	f.BoolVar(&s.Init, "init", false, "create a secured cluster, unless the data directory already belongs to one")
 	f.StringVar(&s.Authority, "authority", "", "CA file of a secured cluster, for servers that start without a join token; 'meshkv ca init' creates it")
 	f.StringSliceVar(&s.CertNames, "cert-names", nil, "comma-separated DNS names to add to a secured server's certificate, such as that of a load balancer or a Kubernetes Service")
@@ -215,15 +216,6 @@ func (s *Settings) hasCertificate() bool {
 // rejected, because resolving it as a host name would leak it to DNS servers.
 func isBareToken(join string) bool {
 	return !strings.Contains(join, "@") && (strings.HasPrefix(join, "mkvs_") || strings.HasPrefix(join, "mkvj_"))
-}
-
-// joinWarnings returns a warning if --join has a query for Consul's cloud auto-join, such as "provider=aws tag_key=role".
-// The query may contain credentials, so the warning does not quote it.
-func (s *Settings) joinWarnings() []string {
-	if !slices.ContainsFunc(s.Join, func(join string) bool { return strings.Contains(join, "provider=") }) {
-		return nil
-	}
-	return []string{"--join: meshkv does not support Consul's cloud auto-join (provider=...); list the addresses of some nodes, or a DNS name that resolves to them"}
 }
 
 // shutdownTimeouts divides ShutdownTimeout between the endpoints, which

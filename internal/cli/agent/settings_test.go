@@ -1,13 +1,10 @@
 package agent
 
 import (
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/spf13/pflag"
-
-	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 func TestFlagsOfIdenticalReplicas(t *testing.T) {
@@ -38,16 +35,4 @@ func TestSettingsForOlderClients(t *testing.T) {
 	if quiet, lenient := s.nodeConfig(OSSystem{}, nil).QuietHolds, s.redisOptions().LenientScripts; !quiet || !lenient {
 		t.Errorf("QuietHolds is %v, and LenientScripts is %v", quiet, lenient)
 	}
-}
-
-func TestCloudAutoJoin(t *testing.T) {
-	const aws = "provider=aws tag_key=role secret_access_key=hunter2"
-	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
-		o, _ := virtualOptions(c)
-		o.Settings.Join = []string{aws}
-		warnings, _ := Check(t.Context(), o, "")
-		if len(warnings) != 1 || !strings.Contains(warnings[0], "cloud auto-join") || strings.Contains(warnings[0], "hunter2") {
-			t.Errorf("got %q, want one warning that names cloud auto-join, without the secret", warnings)
-		}
-	})
 }
