@@ -128,7 +128,7 @@ type downtimeMonitor struct {
 }
 
 // run polls the node until ctx is done. A process that has just started or resumed
-// counts as down until it is ready.
+// counts as down until it is ready, and the workload's client has had time to reconnect.
 func (a *downtimeMonitor) run(ctx context.Context, s *Site, n Node) {
 	served := uint64(0) // the Node.State counter at which the node was last ready
 	for ctx.Err() == nil {
@@ -138,12 +138,29 @@ func (a *downtimeMonitor) run(ctx context.Context, s *Site, n Node) {
 		if runs && served != state {
 			attempt, cancel := context.WithTimeout(ctx, time.Second)
 			if ready, err := inLab(n).Ready(attempt); ready && err == nil {
+				awaitReconnect(ctx, n)
 				served = state
 			}
 			cancel()
 			a.note(s.History.Now(), false)
 		}
 		wait.Sleep(ctx, pollInterval)
+	}
+}
+
+// awaitReconnect waits up to a second until the shared client of n gets an answer. While that
+// client backs off, its calls fail with the error of its last dial, even if the node is ready.
+func awaitReconnect(ctx context.Context, n Node) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	for {
+		c, err := n.Client(ctx)
+		if err == nil {
+			_, err = c.Status(ctx)
+		}
+		if err == nil || wait.Sleep(ctx, pollInterval) != nil {
+			return
+		}
 	}
 }
 
