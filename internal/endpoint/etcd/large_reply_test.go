@@ -57,9 +57,12 @@ func TestLargeReadKeepsItsTurnUntilEncoded(t *testing.T) {
 		}
 		budget := n.API().UnreadReplies()
 		for name, read := range map[string]func() (size int){
-			"gRPC": func() int {
+			"gRPC": func() (size int) {
 				out, _ := pb.NewKVClient(conn.ClientConn).Range(t.Context(), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}, grpc.MaxCallRecvMsgSize(1<<30))
-				return out.Size()
+				for _, kv := range out.GetKvs() {
+					size += len(kv.Value)
+				}
+				return size
 			},
 			"JSON": func() int { return len(post(conn, "/v3/kv/range", `{"key": "YQ==", "range_end": "Yg=="}`)) },
 		} {
