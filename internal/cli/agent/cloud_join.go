@@ -16,7 +16,7 @@ var cloudQuery = regexp.MustCompile(`provider\s*=`)
 // seeds would consider itself a whole cluster. The space keeps a restarted node from remembering it.
 const redactedQuery = "provider=... (redacted)"
 
-// A joinFlag is the value of --join. It never stores a cloud query, which may contain
+// A joinFlag is the value of --join. It redacts a cloud query, which may contain
 // credentials, because errors, the status and the debug archive all quote the seeds.
 type joinFlag struct{ pflag.Value }
 
@@ -36,14 +36,17 @@ func (f joinFlag) Set(list string) error {
 	if err != nil {
 		return err
 	}
+	// Commas split a query too. A part without "=" cannot be told from a host name, unless it is in quotes.
+	quotes := 0
 	for i, entry := range entries {
 		token := ""
 		if before, host, ok := strings.Cut(strings.TrimSpace(entry), "@"); ok && isBareToken(before) {
 			token, entry = before+"@", host // without its join token, the node would start unsecured
 		}
-		if strings.ContainsAny(entry, `=",`) { // a query, or a part of one that has commas
+		if quotes%2 == 1 || strings.ContainsAny(entry, `=",`) {
 			entries[i] = token + redactedQuery
 		}
+		quotes += strings.Count(entry, `"`) - strings.Count(entry, `\"`)
 	}
 	return f.Value.Set(strings.Join(slices.Compact(entries), ","))
 }

@@ -18,6 +18,7 @@ func TestCloudAutoJoin(t *testing.T) {
 		`provider=azure tag_value=a,b secret_access_key="x,hunter2"`: {redactedQuery},
 		`127.0.0.2,provider=aws secret_access_key=hunter2,127.0.0.3`: {"127.0.0.2", redactedQuery, "127.0.0.3"},
 		`"provider=aws secret_access_key=x,hunter2","127.0.0.2"`:     {redactedQuery, "127.0.0.2"},
+		`provider=os password="a\",hunter2,b",127.0.0.2`:             {redactedQuery, "127.0.0.2"},
 		`mkvj_abc@provider=aws secret_access_key=hunter2`:            {"mkvj_abc@" + redactedQuery},
 	} {
 		var s Settings
