@@ -78,3 +78,23 @@ func TestEmptyReplicaDoesNotWaitForStalePeer(t *testing.T) {
 		}
 	}
 }
+
+// A restarted node syncs with the members that it remembers, and may write before it has links to its neighbors.
+func TestFirstOpsNeedNoRoundBeyondNewNeighbor(t *testing.T) {
+	neighbor, other, writer, seed := newReplicator("a", 1, Limits{}), newReplicator("b", 2, Limits{}), newReplicator("c", 3, Limits{}), newReplicator("d", 4, Limits{})
+	neighbor.LinkUp(start, "b", RoleTree)
+	other.LinkUp(start, "a", RoleTree)
+	writer.LinkUp(start, "d", RoleQuiet)
+	seed.LinkUp(start, "c", RoleQuiet)
+	mustPut(t, neighbor, start, "old")
+	now := run(t, start, 5*time.Second, neighbor, other, writer, seed)
+	before := other.Stats().SessionsConcluded
+
+	dot := mustPut(t, writer, now, "new")
+	neighbor.LinkUp(now, "c", RoleTree)
+	writer.LinkUp(now, "a", RoleTree)
+	run(t, now, 10*time.Second, neighbor, other, writer, seed)
+	if rounds := other.Stats().SessionsConcluded - before; !live(other, dot) || rounds > 0 {
+		t.Errorf("the write has arrived: %v, after %d rounds", live(other, dot), rounds)
+	}
+}

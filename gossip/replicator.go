@@ -268,7 +268,7 @@ func (r *Replicator) issue(ops []*crdt.Op) {
 	for _, op := range ops {
 		if len(r.sortedLinks) > 0 {
 			r.broadcast(nil, op)
-		} else if r.isFirstOp(op) {
+		} else if !r.join.matched && r.isFirstOp(op) {
 			r.ring.push(r.nowNs, op)
 		}
 	}
