@@ -20,8 +20,8 @@ import (
 
 var budgetSize = flag.Int("budget", 30, "nodes of TestMessageBudgets")
 
-// TestMessageBudgets limits what ordinary events cost each node of a sparse topology. The counts do not
-// depend on the machine. The phases share a cluster, because starting it takes most of the time.
+// TestMessageBudgets limits what ordinary events cost each node of a sparse topology. The counts vary
+// with random timers and the order of goroutines. The phases share a cluster, because starting it takes most of the time.
 func TestMessageBudgets(t *testing.T) {
 	t.Parallel()
 	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
@@ -129,7 +129,9 @@ func (b *budgets) checkSpacedWrites() {
 			}
 			nodetest.Settle(time.Minute)
 		}).only(`"app"`)
-		b.limit("frames for a write on a "+tree+" tree", (cost.sum(frames)-idle)/writes, 3, cost)
+		// Summaries and hellos have random timers, so the idle traffic differs between windows, and
+		// the result ranges from about 2.1 to 3.1. Announcing a write on every link costs 10 or more.
+		b.limit("frames for a write on a "+tree+" tree", (cost.sum(frames)-idle)/writes, 3.5, cost)
 		for range writes {
 			put(b.t, writer, "app", "teaches the tree", "v", nil)
 			nodetest.Settle(time.Second)
