@@ -5,7 +5,7 @@ export GOFLAGS := $(shell go env GOFLAGS) -trimpath -tags=grpcnotrace
 INTEGRATION = -tags integration,grpcnotrace
 
 # Less garbage collection, in the tests and in the Go tools that build them; see docs/benchmarks.md.
-test test-harness test-full test-repeat test-race test-race-slow test-race-rest test-newest: export GOGC ?= 400
+test test-harness test-full test-repeat test-race test-race-cli-1 test-race-cli-2 test-race-slow test-race-rest test-newest: export GOGC ?= 400
 api build lint test-tags test-arm test-platforms: export GOGC ?= 400
 
 # Temporary files go into memory if /dev/shm has 4 GiB free and allows executables. The other tiers use the disk.
@@ -49,7 +49,8 @@ SIM_NODES ?= 10000
 SIM_SIZE ?= 256
 
 .PHONY: build demo test test-harness test-race test-smoke test-lean test-all test-processes test-clients test-race-all test-fleet
-.PHONY: test-full test-repeat test-containers test-packages test-upgrades test-faults test-hosts test-race-slow test-race-rest
+.PHONY: test-full test-repeat test-containers test-packages test-upgrades test-faults test-hosts
+.PHONY: test-race-cli-1 test-race-cli-2 test-race-slow test-race-rest
 .PHONY: test-release test-release-containers test-release-packages
 .PHONY: test-tags test-arm test-platforms test-newest campaign mutants race fuzz vulnerabilities lint api
 .PHONY: reference size bench bench-compare bench-fleet sim overlay-lab clean
@@ -124,7 +125,8 @@ test-lean: ## a node that was built without the optional parts, beside a complet
 # The parts of test-all, in order. Run ". .ci/tools" before you make one of them directly.
 PARTS = test-full test-processes test-hosts test-faults test-upgrades test-containers test-packages test-clients \
 	test-release test-release-containers test-release-packages \
-	test-repeat test-race-slow test-race-rest test-lean test-fleet test-tags test-arm test-platforms test-newest
+	test-repeat test-race-cli-1 test-race-cli-2 test-race-slow test-race-rest \
+	test-lean test-fleet test-tags test-arm test-platforms test-newest
 
 test-all: ## installs the external programs, and makes the PARTS that have not passed at this commit; needs root
 	@.ci/all $(PARTS)
@@ -169,12 +171,22 @@ test-clients: ## third-party clients of etcd, Consul and Redis
 	$(RUNTESTS) -C compat/redis . $(ONCE) -parallel 8 $(TESTFLAGS) $(INTEGRATION) || status=1; \
 	exit $$status
 
-test-race-all: test-race-slow test-race-rest ## test-full and the benchmarks' own tests under the race detector
+test-race-all: test-race-cli-1 test-race-cli-2 test-race-slow test-race-rest ## test-full and the benchmarks' own tests under the race detector
 
 SLOWEST = $(addprefix $(MODULE)/,$(wordlist 1,4,$(SLOW)))
 
+# The tests of the commands take too long for one part, so the two parts divide them by name.
+COMMANDS = $(MODULE)/internal/cli/commands
+FIRST_HALF = '^Test[A-M]'
+
+test-race-cli-1:
+	@CGO_ENABLED=1 $(RUNTESTS) $(COMMANDS) $(ONCE) $(RACE) -timeout 1h -run $(FIRST_HALF)
+
+test-race-cli-2:
+	@CGO_ENABLED=1 $(RUNTESTS) $(COMMANDS) $(ONCE) $(RACE) -timeout 1h -skip $(FIRST_HALF)
+
 test-race-slow:
-	@CGO_ENABLED=1 $(RUNTESTS) $(SLOWEST) $(ONCE) $(RACE) -timeout 1h
+	@CGO_ENABLED=1 $(RUNTESTS) $(filter-out $(COMMANDS),$(SLOWEST)) $(ONCE) $(RACE) -timeout 1h
 
 test-race-rest:
 	@CGO_ENABLED=1 $(WORKSPACE) $(RUNTESTS) $(call slow-first,$(filter-out $(SLOWEST),$(TESTED))) $(ONCE) $(RACE) -timeout 1h
