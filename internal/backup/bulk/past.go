@@ -3,8 +3,10 @@ package bulk
 import (
 	"context"
 	"iter"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 )
 
@@ -14,7 +16,11 @@ func (t *Target) KeysAt(ctx context.Context, when client.Moment) (iter.Seq2[KeyS
 	read := func(o client.PastOptions) (client.Past, error) {
 		return reply.Document[client.Past](t.Conn.Call(ctx, &client.Call{Op: client.OpListAt, Keyspace: t.Name(), Key: t.Prefix, Past: &o}))
 	}
+	sent := time.Now()
 	first, err := read(client.PastOptions{Moment: when})
+	if err == nil {
+		t.Conn.WarnOfClockSkew(when, first, sent)
+	}
 	pages := func(yield func([]client.Change, error) bool) {
 		page, err := first, error(nil)
 		for yield(page.Contents, err) && err == nil && page.Next != "" {
@@ -31,4 +37,11 @@ func (t *Target) KeysAt(ctx context.Context, when client.Moment) (iter.Seq2[KeyS
 			}
 		}
 	}, first, err
+}
+
+// WarnOfClockSkew writes the warning of [display.ClockSkew], if there is one, for an answer p that has just arrived.
+func (r *Reporter) WarnOfClockSkew(when client.Moment, p client.Past, sent time.Time) {
+	if warning := display.ClockSkew(when, p, sent, time.Now()); warning != "" {
+		r.Notef("%s", warning)
+	}
 }

@@ -51,7 +51,13 @@ func (a *app) notePast(p client.Past) { fmt.Fprintln(a.stderr, "meshkv: "+displa
 // getAt prints the value that a key had.
 func (a *app) getAt(ctx context.Context, keyspace, key string, when momentFlag) error {
 	return a.withNode(ctx, func(ctx context.Context, c remote.Node) error {
+		sent := time.Now()
 		p, err := reply.Document[client.Past](c.Call(ctx, &client.Call{Op: client.OpGetAt, Keyspace: keyspace, Key: key, Past: &client.PastOptions{Moment: *when.Moment}}))
+		if err == nil {
+			a.note(display.ClockSkew(*when.Moment, p, sent, time.Now()))
+		} else if errors.Is(err, client.ErrNotFound) {
+			a.note(notes.ClockSkew(ctx, c, keyspace, key, *when.Moment))
+		}
 		if err == nil && p.Late > 0 {
 			a.notePast(p)
 		} else if _, exact := time.Parse(time.RFC3339, strings.Split(when.text, "@")[0]); exact != nil {
@@ -98,6 +104,7 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 	call := &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: prefix, Past: &client.PastOptions{Moment: since}}
 	for more := true; more; more = page.Next != "" && (limit == 0 || n < limit || groups.Open()) {
 		call.Past.Cursor, call.Past.Limit = page.Next, max(limit-n, 0)
+		sent := time.Now()
 		if a.output == formatTable {
 			page, err = burst.Read(ctx, conn, call)
 		} else { // a script may poll for the changes that have arrived since its last call
@@ -105,6 +112,9 @@ func (a *app) printChangesSince(ctx context.Context, address string, since clien
 		}
 		if err != nil {
 			return fmt.Errorf("history: %w", err)
+		}
+		if call.Past.Cursor == "" {
+			conn.WarnOfClockSkew(since, page, sent)
 		}
 		undoable = laterOf(undoable, page.From)
 		for _, c := range page.Changes {

@@ -40,6 +40,22 @@ func Undoable(ctx context.Context, c client.Caller, keyspace, prefix string, beg
 	return promise
 }
 
+// ClockSkew returns the warning of [display.ClockSkew] for a key that did not exist at the
+// time when. That answer is an error, which lacks the node's clock.
+func ClockSkew(ctx context.Context, c client.Caller, keyspace, key string, when client.Moment) string {
+	if when.At.IsZero() {
+		return ""
+	}
+	ctx, cancel := limit(ctx)
+	defer cancel()
+	sent := time.Now()
+	past, err := reply.Document[client.Past](c.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: key, Past: &client.PastOptions{Moment: when, Limit: 1}}))
+	if err != nil {
+		return ""
+	}
+	return display.ClockSkew(when, past, sent, time.Now())
+}
+
 // Unconfirmed qualifies the promise of an undo, if the history has not confirmed it.
 func Unconfirmed(promise string) string {
 	return "cannot tell whether the history has recorded this; if it has, " + promise

@@ -177,6 +177,7 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 			return p, err
 		}
 		if p.Node == "" {
+			u.Conn.WarnOfClockSkew(u.timestamp(), page, sent)
 			u.since, u.request, u.skew = client.Moment{At: page.At, Node: page.Node}, page.Undo.Request, time.Until(page.Now)
 			u.sparesMoves, u.movedFrom, u.movedMs = page.Undo.SparesMoves, page.Undo.MovedFrom, page.Undo.MovedMs
 			u.returnedTo, u.maxSkew = page.Undo.ReturnedTo, page.Now.Sub(sent)
@@ -195,6 +196,14 @@ func (u *undoer) plan(ctx context.Context) (p Plan, err error) {
 		p.Until = time.UnixMilli(u.request.UntilMs).UTC()
 	}
 	return p, nil
+}
+
+// timestamp returns the end of the period if that is a timestamp, and otherwise the start.
+func (u *undoer) timestamp() client.Moment {
+	if u.request.UntilMs == 0 {
+		return u.since
+	}
+	return client.Moment{At: time.UnixMilli(u.request.UntilMs), Node: u.since.Node}
 }
 
 // execute has the node write the plan. It returns what the node has done, even if it fails.

@@ -3,6 +3,7 @@ package display
 import (
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 )
@@ -37,6 +38,26 @@ func PastSource(p client.Past) string {
 		text += "; " + Plural(p.Late, "change") + " that reached it later may have been made before that time"
 	}
 	return text
+}
+
+// minClockSkew is the least difference between two clocks that ClockSkew reports.
+const minClockSkew = time.Second
+
+// ClockSkew returns a warning if when is a timestamp that names no node, and the local clock differs from that of the
+// node that has answered with p. Otherwise it returns "". sent and received are the local times of the request and of p.
+func ClockSkew(when client.Moment, p client.Past, sent, received time.Time) string {
+	if when.At.IsZero() || when.Node != "" {
+		return ""
+	}
+	skew, direction := p.Now.Sub(received), "ahead of"
+	if skew < 0 {
+		skew, direction = sent.Sub(p.Now), "behind"
+	}
+	if skew < minClockSkew {
+		return ""
+	}
+	return "warning: the clock of node " + Printable(p.Node) + " is " + Age(skew) + " " + direction +
+		" this machine's, and timestamps refer to that node's clock; if yours comes from another clock, use a duration such as 10m"
 }
 
 // Gap describes a period whose changes may be missing from a history.
