@@ -54,7 +54,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 
 	// Remove the invalid settings that validate has already reported, so that
 	// node.Check does not report them again.
-	s.Join = slices.DeleteFunc(slices.Clone(s.Join), isBareToken)
+	s.Join = slices.DeleteFunc(slices.Clone(s.Join), func(seed string) bool { return isBareToken(seed) || seed == invalidQuery })
 	if s.DataDir == "" || !slices.Contains([]string{"async", "fsync"}, s.Durability) {
 		s.Durability = "memory"
 	}

@@ -1,60 +1,84 @@
 package agent
 
 import (
-	"encoding/csv"
+	"net"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
+	"github.com/meshkv/meshkv/internal/cli/remote"
 )
 
 // cloudQuery matches a query for Consul's cloud auto-join, such as "provider=aws tag_key=role".
 var cloudQuery = regexp.MustCompile(`provider\s*=`)
 
-// redactedQuery replaces a cloud query. It remains a seed that never answers, because a node without
-// seeds would consider itself a whole cluster. The space keeps a restarted node from remembering it.
-const redactedQuery = "provider=... (redacted)"
+var errCloudJoin = usererr.Usagef("--join: meshkv does not support Consul's cloud auto-join (provider=...); list the addresses of some nodes, or a DNS name that resolves to them")
+
+// These seeds replace a cloud query.
+const (
+	// redactedQuery replaces a query that parses as an address. It remains a seed that never answers, because a node
+	// without seeds would consider itself a whole cluster. The space keeps a restarted node from remembering it.
+	redactedQuery = "provider=... (redacted)"
+	// invalidQuery replaces any other query, and keeps the agent from starting. The flag cannot
+	// return that error itself, because pflag would quote the value.
+	invalidQuery = "provider=... (invalid)"
+)
 
 // A joinFlag is the value of --join. It redacts a cloud query, which may contain
 // credentials, because errors, the status and the debug archive all quote the seeds.
 type joinFlag struct{ pflag.Value }
 
-// redactCloudQueries turns the empty list flag f into a joinFlag.
-func redactCloudQueries(f *pflag.Flag) {
-	f.Value = joinFlag{f.Value}
-	f.DefValue = "" // pflag omits the default "[]" from the help only for its own types
-}
+// redactCloudQueries turns the list flag f into a joinFlag.
+func redactCloudQueries(f *pflag.Flag) { f.Value = joinFlag{f.Value} }
 
 func (f joinFlag) Set(list string) error {
 	if !cloudQuery.MatchString(list) {
 		return f.Value.Set(list)
 	}
-	r := csv.NewReader(strings.NewReader(list))
-	r.LazyQuotes = true // a query may quote its values
-	entries, err := r.Read()
-	if err != nil {
-		return err
+	entries, err := listflag.Split(list)
+	if err != nil { // the query quotes its values
+		return f.Value.Set(invalidQuery)
 	}
-	// Commas split a query too. A part without "=" cannot be told from a host name, unless it is in quotes.
-	quotes := 0
 	for i, entry := range entries {
-		token := ""
-		if before, host, ok := strings.Cut(strings.TrimSpace(entry), "@"); ok && isBareToken(before) {
-			token, entry = before+"@", host // without its join token, the node would start unsecured
-		}
-		if quotes%2 == 1 || strings.ContainsAny(entry, `=",`) {
-			entries[i] = token + redactedQuery
-		}
-		quotes += strings.Count(entry, `"`) - strings.Count(entry, `\"`)
+		entries[i] = redactSeed(strings.TrimSpace(entry))
 	}
 	return f.Value.Set(strings.Join(slices.Compact(entries), ","))
 }
 
-// joinWarnings returns a warning if --join has a cloud query.
+// redactSeed replaces an entry of --join if it is part of a cloud query. Commas
+// split a query too, and a part without "=" cannot be told from a host name.
+func redactSeed(seed string) string {
+	if !strings.ContainsAny(seed, "=\",\n") {
+		return seed
+	}
+	token, _, hasToken := strings.Cut(seed, "@")
+	_, _, err := net.SplitHostPort(remote.WithPort(seed, remote.MeshPort))
+	switch {
+	case err != nil, hasToken && !isBareToken(token):
+		return invalidQuery
+	case hasToken: // without its join token, the node would start unsecured
+		return token + "@" + redactedQuery
+	}
+	return redactedQuery
+}
+
+// CheckUnquotedQuery returns an error if the shell has split a cloud query in --join into the agent's
+// positional arguments. Unlike the error for other arguments, it does not quote them.
+func (s *Settings) CheckUnquotedQuery(args []string) error {
+	if len(args) > 0 && slices.ContainsFunc(slices.Concat(s.Join, args), cloudQuery.MatchString) {
+		return errCloudJoin
+	}
+	return nil
+}
+
+// joinWarnings returns a warning if --join has a cloud query with which the agent can start.
 func (s *Settings) joinWarnings() []string {
-	if !slices.ContainsFunc(s.Join, cloudQuery.MatchString) {
+	if !slices.ContainsFunc(s.Join, cloudQuery.MatchString) || slices.Contains(s.Join, invalidQuery) {
 		return nil
 	}
-	return []string{"--join: meshkv does not support Consul's cloud auto-join (provider=...); list the addresses of some nodes, or a DNS name that resolves to them"}
+	return []string{errCloudJoin.Error()}
 }

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,11 +15,14 @@ func TestCloudAutoJoin(t *testing.T) {
 	for join, want := range map[string][]string{
 		`provider=aws tag_key=role secret_access_key=hunter2`:        {redactedQuery},
 		`api_token = hunter2 provider = digitalocean`:                {redactedQuery},
-		`provider=vsphere user=admin@vsphere.local password=hunter2`: {redactedQuery},
-		`provider=azure tag_value=a,b secret_access_key="x,hunter2"`: {redactedQuery},
+		`provider=vsphere user=admin@vsphere.local password=hunter2`: {invalidQuery},
+		`provider=azure tag_value=a,b secret_access_key="x,hunter2"`: {invalidQuery},
+		`provider=os auth_url=https://os:5000 password=hunter2`:      {invalidQuery},
+		`provider=azure tag_value=a,secret_access_key=hunter2`:       {redactedQuery},
+		"provider=aws\nsecret_access_key=hunter2":                    {redactedQuery},
 		`127.0.0.2,provider=aws secret_access_key=hunter2,127.0.0.3`: {"127.0.0.2", redactedQuery, "127.0.0.3"},
 		`"provider=aws secret_access_key=x,hunter2","127.0.0.2"`:     {redactedQuery, "127.0.0.2"},
-		`provider=os password="a\",hunter2,b",127.0.0.2`:             {redactedQuery, "127.0.0.2"},
+		`provider=os password="a\",hunter2,b",127.0.0.2`:             {invalidQuery},
 		`mkvj_abc@provider=aws secret_access_key=hunter2`:            {"mkvj_abc@" + redactedQuery},
 	} {
 		var s Settings
@@ -31,8 +35,12 @@ func TestCloudAutoJoin(t *testing.T) {
 			t.Errorf("%s: got the seeds %q, want %q", join, s.Join, want)
 		}
 		warnings, errs := Check(t.Context(), Options{Settings: s}, "")
-		if len(warnings) != 1 || !strings.Contains(warnings[0], "cloud auto-join") {
-			t.Errorf("%s: got %q, want one warning that names cloud auto-join", join, warnings)
+		if want[0] == invalidQuery {
+			if len(warnings) != 0 || len(errs) != 1 || !errors.Is(errs[0], errCloudJoin) {
+				t.Errorf("%s: got %q and %q, want only the error for cloud auto-join", join, warnings, errs)
+			}
+		} else if !slices.Equal(warnings, []string{errCloudJoin.Error()}) || slices.Contains(errs, errCloudJoin) {
+			t.Errorf("%s: got %q and %q, want one warning that names cloud auto-join", join, warnings, errs)
 		}
 		config, err := LoadConfig("", flags)
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
 	"github.com/meshkv/meshkv/internal/endpoint/dns"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -29,8 +30,8 @@ func (s *Settings) addConsulFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.ConsulPlain, "consul-plain", "", "comma-separated HOST:PORT, in addition to --consul, on which a secured node accepts plain HTTP, such as on a Docker bridge; without --insecure, clients need an access token, which they send unencrypted")
 	f.StringVar(&s.Consul.Keyspace, "consul-keyspace", "", "strong keyspace for the keys and sessions of Consul clients, created on first use (default: consul)")
 	f.StringVar(&s.Datacenter, "datacenter", defaultDatacenter, "name of the datacenter in Consul's API and in DNS names")
-	f.StringSliceVar(&s.NodeMeta, "node-meta", nil, "comma-separated KEY=VALUE pairs that describe the node in the service catalog")
-	f.StringSliceVar(&s.ServiceFiles, "service-files", nil, "comma-separated files or directories with service definitions in Consul's JSON or HCL format, which are read at startup and at each reload")
+	listflag.Define(f, &s.NodeMeta, "node-meta", nil, "comma-separated KEY=VALUE pairs that describe the node in the service catalog")
+	listflag.Define(f, &s.ServiceFiles, "service-files", nil, "comma-separated files or directories with service definitions in Consul's JSON or HCL format, which are read at startup and at each reload")
 	f.BoolVar(&s.ScriptChecks, "script-checks", false, "run the commands of the script checks in --service-files")
 	f.DurationVar(&s.ConsulNodeTimeout, "consul-node-timeout", 0, "end the agent's Consul sessions that have the check serfHealth this long after the agent has died or was cut off, from 3s to 30s (default: after twice their TTL, or 30s)")
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 	"github.com/meshkv/meshkv/internal/endpoint/dns"
 	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/node/api"
@@ -31,7 +32,7 @@ type DNSSettings struct {
 func (s *DNSSettings) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Addr, "dns", "", "HOST:PORT to listen on for DNS queries about services and nodes, UDP and TCP (default: disabled)")
 	f.StringVar(&s.Domain, "dns-domain", "", "DNS domain of services and nodes (default: consul)")
-	f.StringSliceVar(&s.Forward, "dns-forward", nil, "comma-separated IP[:PORT] of resolvers for names outside --dns-domain (default: such queries are refused)")
+	listflag.Define(f, &s.Forward, "dns-forward", nil, "comma-separated IP[:PORT] of resolvers for names outside --dns-domain (default: such queries are refused)")
 	f.DurationVar(&s.TTL, "dns-ttl", 0, "how long resolvers may cache DNS answers")
 	f.IntVar(&s.MaxAddresses, "dns-max-addresses", 0, "most addresses in the DNS answer for a service, chosen at random (default: all)")
 	f.BoolVar(&s.OnlyPassing, "dns-only-passing", false, "omit instances with the status warning from DNS answers, as well as critical ones")

@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/socketfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/node"
 )
@@ -106,20 +107,20 @@ func (s *Settings) AddFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.Bind, "bind", "127.0.0.1:7950", "HOST:PORT to listen on for traffic between nodes, UDP and TCP; a secured node defaults to 0.0.0.0:7950")
 	f.StringVar(&s.Advertise, "advertise", "", "HOST:PORT at which other nodes can reach this node (default: derived from --bind)")
 	f.StringVar(&s.HTTP, "http", d.HTTP, "HOST:PORT to listen on for the client API, or 'off' to disable it")
-	f.StringSliceVar(&s.Join, "join", nil, "comma-separated HOST[:PORT] of nodes to join (default port 7950); they need not be up yet. For a secured cluster, pass the TOKEN@HOST that 'meshkv join-token' prints")
+	listflag.Define(f, &s.Join, "join", nil, "comma-separated HOST[:PORT] of nodes to join (default port 7950); they need not be up yet. For a secured cluster, pass the TOKEN@HOST that 'meshkv join-token' prints")
 	redactCloudQueries(f.Lookup("join"))
 	f.BoolVar(&s.Init, "init", false, "create a secured cluster, unless the data directory already belongs to one")
 	f.StringVar(&s.Authority, "authority", "", "CA file of a secured cluster, for servers that start without a join token; 'meshkv ca init' creates it")
-	f.StringSliceVar(&s.CertNames, "cert-names", nil, "comma-separated DNS names to add to a secured server's certificate, such as that of a load balancer or a Kubernetes Service")
+	listflag.Define(f, &s.CertNames, "cert-names", nil, "comma-separated DNS names to add to a secured server's certificate, such as that of a load balancer or a Kubernetes Service")
 	f.TextVar(&s.CertAddr, "cert-addr", netip.Addr{}, "`IP` address to add to the certificate of a secured node that is not a server, if clients reach it through a port mapping; requires --allow-cert-addr on the servers")
 	f.BoolVar(&s.AllowCertAddr, "allow-cert-addr", false, "let this server grant the --cert-addr of other nodes; any member can then get a certificate for any IP address except a server's")
 	f.StringVar(&s.AdminSocket, "admin-socket", "", "path of a Unix socket that grants full access, or 'off' (default: meshkv.sock in the data directory of a secured node)")
 	f.StringVar(&s.SocketGroup, "socket-group", "", "Unix group that gets full access to a secured node through meshkv.sock in the data directory")
 	f.StringVar(&s.Zone, "zone", "", "failure domain of the node, such as a rack or a site")
-	f.StringSliceVar(&s.Roles, "roles", nil, "comma-separated role labels, shown in the list of members")
-	f.StringSliceVar(&s.Keyspaces, "keyspaces", d.Keyspaces, "comma-separated keyspaces that the node replicates, or * for all; requests for others are forwarded to their replicas")
+	listflag.Define(f, &s.Roles, "roles", nil, "comma-separated role labels, shown in the list of members")
+	listflag.Define(f, &s.Keyspaces, "keyspaces", d.Keyspaces, "comma-separated keyspaces that the node replicates, or * for all; requests for others are forwarded to their replicas")
 	f.BoolVar(&s.Server, "server", false, "run as a server, which stores replicas of strong keyspaces and takes part in Raft")
-	f.StringSliceVar(&s.BootstrapServers, "bootstrap-servers", nil, "comma-separated names of the 1, 3 or 5 servers that form the first Raft group of a new cluster; pass the same list to each of them")
+	listflag.Define(f, &s.BootstrapServers, "bootstrap-servers", nil, "comma-separated names of the 1, 3 or 5 servers that form the first Raft group of a new cluster; pass the same list to each of them")
 	f.IntVar(&s.BootstrapExpect, "bootstrap-expect", 0, "number of identical servers, 1, 3 or 5, that form the first Raft group; --join must resolve to all of them. Implies --server, and --leave-on-terminate with --durability memory")
 	f.BoolVar(&s.SelfHeal, "self-heal", false, "with --bootstrap-expect and --durability memory: recover from a lost quorum without an operator, which may lose strong writes")
 	f.StringVar(&s.LogStore, "log-store", "", "storage for a server's Raft logs: journal or boltdb; cannot be changed later (default: journal)")
@@ -183,6 +184,9 @@ func (s *Settings) validate(defaultDataDir string) (errs []error) {
 	}
 	if slices.ContainsFunc(s.Join, isBareToken) {
 		add(usererr.Usagef("--join: the join token needs the address of a node; use TOKEN@HOST, as printed by 'meshkv join-token'"))
+	}
+	if slices.Contains(s.Join, invalidQuery) {
+		add(errCloudJoin)
 	}
 	_, err := parseMaxMemory(s.MaxMemory)
 	add(err)

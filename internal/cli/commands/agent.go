@@ -38,7 +38,9 @@ func (a *app) agentCommand() *cobra.Command {
 			"  meshkv agent --join TOKEN@HOST\n" +
 			"  meshkv agent --name host-1 --data-dir data/host-1\n" +
 			"  meshkv agent --name host-2 --data-dir data/host-2 --bind 127.0.0.1:7960 --http 127.0.0.1:7961 --join 127.0.0.1:7950",
-		Args: exactArgs(),
+		Args: func(cmd *cobra.Command, args []string) error {
+			return cmp.Or(s.CheckUnquotedQuery(args), exactArgs()(cmd, args))
+		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("config") && s.Durability != "memory" {
 				var unusable error

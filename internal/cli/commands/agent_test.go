@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 func TestThreeAgents(t *testing.T) {
@@ -224,6 +225,18 @@ func TestAgentWithoutTraces(t *testing.T) {
 		a := bed.newAgent("host-1")
 		a.env = map[string]string{"OTEL_EXPORTER_OTLP_ENDPOINT": "collector:4317"}
 		a.start().log.await(t, "tracing is disabled")
+	})
+}
+
+func TestCloudQueryWithoutShellQuotes(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.cluster.Form(nodetest.Shape{Agents: 1})[0]
+		for _, query := range []string{"provider=aws secret_access_key=hunter2", "region=ams api_token=hunter2 provider=digitalocean"} {
+			r := bed.at(m, strings.Fields("agent --join "+query)...).run()
+			if r.code != codeUsage || !strings.Contains(r.stderr, "cloud auto-join") || strings.Contains(r.stderr, "hunter2") {
+				t.Errorf("%s: got %+v", query, r)
+			}
+		}
 	})
 }
 

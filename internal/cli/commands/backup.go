@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/node"
 )
@@ -70,7 +71,7 @@ func (a *app) backupCommand() *cobra.Command {
 			return cmp.Or(a.printReport(reportTo, r), err) // an incomplete backup returns a report and an error
 		},
 	}
-	cmd.Flags().StringSliceVar(&o.Keyspaces, "keyspaces", nil, "comma-separated keyspaces to save (default: all)")
+	listflag.Define(cmd.Flags(), &o.Keyspaces, "keyspaces", nil, "comma-separated keyspaces to save (default: all)")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only show what would be saved")
 	cmd.Flags().BoolVar(&o.AllowStale, "allow-stale", false, "if a strong keyspace has lost its quorum, save it from a single replica, which may lack recent writes")
 	disableEnv(cmd, "keyspaces")

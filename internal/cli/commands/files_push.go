@@ -14,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/files"
 	"github.com/meshkv/meshkv/internal/cli/files/plan"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -95,7 +96,7 @@ func (a *app) filesPushCommand() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringSliceVar(&excludes, "exclude", nil, "omit the files and directories that match these patterns, such as .env,*.bak; a pattern with a slash matches from the top of DIR; hosts with --copy leave these paths as they are")
+	listflag.Define(cmd.Flags(), &excludes, "exclude", nil, "omit the files and directories that match these patterns, such as .env,*.bak; a pattern with a slash matches from the top of DIR; hosts with --copy leave these paths as they are")
 	cmd.Flags().BoolVar(&flags.IfChanged, "if-changed", false, "if the current push has the same files, publish nothing, and only wait for the hosts to run it")
 	disableEnv(cmd, "exclude")
 	return a.addPushFlags(cmd, &flags)

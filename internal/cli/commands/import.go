@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -55,7 +56,7 @@ func (a *app) importCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&o.Prune, "prune", false, "delete the keys under the prefix that are not in the input, except locks; --dry-run lists them")
 	cmd.Flags().BoolVar(&all, "all", false, "import a file written by 'export --all', keeping the name of each keyspace")
 	cmd.Flags().StringVar(&o.Format, "format", "", "input format: env, plain (literal values), csv, json (one object per key) or object (one JSON object with all keys); detected by default")
-	cmd.Flags().StringSliceVar(&o.Columns, "columns", nil, "columns to import, as KEY,VALUE[,EXPIRES]: names of CSV columns or JSON fields, or positions such as 1,2 for CSV without a header")
+	listflag.Define(cmd.Flags(), &o.Columns, "columns", nil, "columns to import, as KEY,VALUE[,EXPIRES]: names of CSV columns or JSON fields, or positions such as 1,2 for CSV without a header")
 	cmd.Flags().StringVar(&o.Delimiter, "delimiter", "", "character that separates CSV cells, or 'tab' (default: detect comma, semicolon, | or tab)")
 	disableEnv(cmd, "format", "columns", "delimiter", "prune") // these flags concern one particular input, so MESHKV_* variables must not set them
 	return a.bulkClientFlags(cmd)

@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/containernet"
 	"github.com/meshkv/meshkv/internal/containernet/engine"
@@ -72,10 +73,10 @@ func (a *app) netRunCommand() *cobra.Command {
 	f.IntVar(&o.mtu, "mtu", 0, "MTU of the containers (default: that of the underlay interface minus 50; with WireGuard minus 80, and at most 1420)")
 	f.StringVar(&o.vxlanFrom, "vxlan-from", "", "source addresses from which to accept VXLAN: hosts, or any if NAT rewrites them (default: that of the last run, or hosts for a new host)")
 	f.BoolVar(&o.requireWireGuard, "require-wireguard", false, "never send clear text: use WireGuard even if the network is set, or switched, to VXLAN")
-	f.StringSliceVar(&o.allowedRoutes, "allow-route", nil, "comma-separated parts of the network's ranges that containers may reach by other routes than the tunnel, in clear text")
+	listflag.Define(f, &o.allowedRoutes, "allow-route", nil, "comma-separated parts of the network's ranges that containers may reach by other routes than the tunnel, in clear text")
 	f.StringVar(&o.domain, "dns-domain", dns.DefaultDomain, "DNS domain under which containers find services and nodes")
 	f.StringVar(&o.datacenter, "datacenter", dns.DefaultDatacenter, "name of the datacenter in DNS names")
-	f.StringSliceVar(&o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
+	listflag.Define(f, &o.forwarders, "dns-forward", nil, "comma-separated IP[:PORT] of the resolvers for other names (default: those in /etc/resolv.conf)")
 	f.BoolVar(&o.containersFirst, "dns-containers-first", false, "answer for a container's dotted host name or alias even if the other resolvers know that name")
 	f.StringVar(&o.logLevel, "log-level", "info", "lowest level to log: debug, info, warn or error")
 	f.StringVar(&o.logFormat, "log-format", "text", "log format: text or json")

@@ -8,6 +8,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
+	"github.com/meshkv/meshkv/internal/cli/listflag"
 )
 
 func (a *app) restoreCommand() *cobra.Command {
@@ -51,7 +52,7 @@ func (a *app) restoreCommand() *cobra.Command {
 			return a.printReport(a.stdout, r)
 		},
 	}
-	cmd.Flags().StringSliceVar(&o.Keyspaces, "keyspaces", nil, "comma-separated keyspaces to restore (default: all in the file)")
+	listflag.Define(cmd.Flags(), &o.Keyspaces, "keyspaces", nil, "comma-separated keyspaces to restore (default: all in the file)")
 	cmd.Flags().StringVar(&o.Wins, "wins", "", "what to do if a keyspace already has keys: backup (overwrite them), missing (only add missing keys) or present (skip the keyspace)")
 	cmd.Flags().BoolVar(&o.Exact, "exact", false, "with --wins backup: also delete keys that are not in the backup")
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, dryRunUsage)

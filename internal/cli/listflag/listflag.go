@@ -1,0 +1,45 @@
+// Package listflag defines flags whose values are lists.
+package listflag
+
+import (
+	"encoding/csv"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// Define is like [pflag.FlagSet.StringSliceVar], but newlines separate entries as commas do.
+// pflag ignores all lines but the first, and so most of a value such as "$(cat hosts.txt)".
+func Define(flags *pflag.FlagSet, p *[]string, name string, value []string, usage string) {
+	flags.StringSliceVar(p, name, value, usage)
+	f := flags.Lookup(name)
+	f.Value = list{f.Value}
+	if len(value) == 0 {
+		f.DefValue = "" // pflag omits the default "[]" from the help only for its own types
+	}
+}
+
+// Split returns the entries of a list. As in CSV, a quoted entry may contain commas and newlines.
+func Split(text string) ([]string, error) {
+	r := csv.NewReader(strings.NewReader(text))
+	r.FieldsPerRecord = -1
+	lines, err := r.ReadAll()
+	return slices.Concat(lines...), err
+}
+
+type list struct{ pflag.Value }
+
+func (l list) Set(text string) error {
+	entries, err := Split(text)
+	if err != nil {
+		return err
+	}
+	if len(entries) == 0 {
+		return l.Value.Set(text)
+	}
+	for i, entry := range entries {
+		entries[i] = `"` + strings.ReplaceAll(entry, `"`, `""`) + `"`
+	}
+	return l.Value.Set(strings.Join(entries, ","))
+}
