@@ -17,9 +17,9 @@ import (
 const (
 	// maxFirstOps limits the ops that a replica keeps without a link.
 	maxFirstOps = 64
-	// neighborDelay is the age up to which a synced replica pushes a first op to a new neighbor. An older op
+	// maxNeighborOpAge is the age up to which a synced replica pushes a first op to a new neighbor. An older op
 	// has reached the neighbor's other peers by then, unless there is a partition.
-	neighborDelay = int64(time.Second)
+	maxNeighborOpAge = int64(time.Second)
 )
 
 // isFirstOp reports whether op is among the first that this replica has written.
@@ -35,7 +35,7 @@ func (r *Replicator) pushFirstOps(l *link) {
 	for i := range r.ring.ops.Len() {
 		entry := r.ring.at(i)
 		pushed := entry.at > l.since && l.role != RoleQuiet
-		old := r.join.matched && l.since-entry.at > neighborDelay
+		old := r.join.matched && l.since-entry.at > maxNeighborOpAge
 		if !pushed && !old && r.isFirstOp(entry.op) {
 			r.enqueue(l, entry.op, outbox.OpBytes(entry.op))
 		}
