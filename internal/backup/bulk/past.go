@@ -16,11 +16,7 @@ func (t *Target) KeysAt(ctx context.Context, when client.Moment) (iter.Seq2[KeyS
 	read := func(o client.PastOptions) (client.Past, error) {
 		return reply.Document[client.Past](t.Conn.Call(ctx, &client.Call{Op: client.OpListAt, Keyspace: t.Name(), Key: t.Prefix, Past: &o}))
 	}
-	sent := time.Now()
 	first, err := read(client.PastOptions{Moment: when})
-	if err == nil {
-		t.Conn.WarnOfClockSkew(when, first, sent)
-	}
 	pages := func(yield func([]client.Change, error) bool) {
 		page, err := first, error(nil)
 		for yield(page.Contents, err) && err == nil && page.Next != "" {

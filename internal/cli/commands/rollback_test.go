@@ -14,8 +14,8 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/transfer"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
-	"github.com/meshkv/meshkv/node"
 	"github.com/meshkv/meshkv/internal/testutil/tier"
+	"github.com/meshkv/meshkv/node"
 )
 
 // at prepares a command for the node of m.
@@ -283,24 +283,32 @@ func TestUndoOfRollbackWithSkewedClocks(t *testing.T) {
 func TestTimestampAtWrongClock(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		for skew, want := range map[time.Duration]string{2 * time.Hour: "is 2h0m0s ahead of", -time.Minute: "is 1m0s behind", 500 * time.Millisecond: ""} {
-			m := bed.cluster.Start(node.Config{Name: fmt.Sprint("n", skew.Milliseconds())})
+			name := fmt.Sprint("n", skew.Milliseconds())
+			m := bed.cluster.Start(node.Config{Name: name, Server: true, BootstrapServers: []string{name}})
+			m.Stop()
 			m.SkewClock(skew)
 			nodetest.Settle(2 * time.Minute)
-			bed.at(m, "put", "ks/k", "good").must()
-			nodetest.Settle(time.Minute)
-			stamp := display.Timestamp(m.Now())
-			pause()
-			bed.at(m, "put", "ks/k", "bad").must()
-			pause()
-			for _, command := range []string{
-				"get ks/k --at", "get ks/missing --at", "export ks --at", "history ks --since", "undo ks --dry-run --since",
-				"undo ks --dry-run --since 30s --until", "keyspace rollback ks --dry-run --to",
-			} {
-				for when, warns := range map[string]bool{stamp: want != "", stamp + "@" + m.Name(): false, "10s": false} {
-					r := bed.at(m, append(strings.Fields(command), when)...).run()
-					n := strings.Count(r.stderr, "warning: the clock of node "+m.Name())
-					if r.code != 0 && r.code != codeNotFound || warns && (n != 1 || !strings.Contains(r.stderr, want)) || !warns && n != 0 {
-						t.Errorf("%s %s, with a skew of %v: got %+v", command, when, skew, r)
+			m.Start()
+			nodetest.AwaitReady(t, m)
+			bed.at(m, "keyspace", "create", "strong", "--mode", "strong", "--voters", "1").must()
+			for _, keyspace := range []string{"eventual", "strong"} {
+				bed.at(m, "put", keyspace+"/k", "good").must()
+				nodetest.Settle(time.Minute)
+				stamp := display.Timestamp(m.Now())
+				pause()
+				bed.at(m, "put", keyspace+"/k", "bad").must()
+				pause()
+				for _, command := range []string{
+					"get %s/k --at", "get %s/missing --at", "export %s --at", "history %s --since", "undo %s --dry-run --since",
+					"undo %s --dry-run --since 30s --until", "keyspace rollback %s --dry-run --to",
+				} {
+					for when, warns := range map[string]bool{stamp: want != "", stamp + "@" + name: false, "10s": false} {
+						args := append(strings.Fields(fmt.Sprintf(command, keyspace)), when)
+						r := bed.at(m, args...).run()
+						n := strings.Count(r.stderr, "warning: the clock of node "+name)
+						if r.code != 0 && r.code != codeNotFound || warns && (n != 1 || !strings.Contains(r.stderr, want)) || !warns && n != 0 {
+							t.Errorf("%s, with a skew of %v: got %+v", args, skew, r)
+						}
 					}
 				}
 			}

@@ -129,9 +129,11 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	if at == nil {
 		fences, err = c.Fences(ctx, revision)
 	} else {
+		sent := time.Now()
 		if keys, past, err = c.KeysAt(ctx, *at); err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
+		c.Conn.WarnOfClockSkew(*at, past, sent)
 		head.Node, head.At = past.Node, past.At.UTC()
 		t.Notef("%s", display.PastSource(past))
 		fences, err = c.FencesAt(ctx, past)

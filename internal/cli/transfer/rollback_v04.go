@@ -21,10 +21,12 @@ const counterUnsafe undo.Reason = "version 0.4 could count a restored counter tw
 // cannot plan an undo. It compares that listing with the present, as an import does.
 func rollbackV04(ctx context.Context, c *bulk.Target, o UndoOptions, approve func(Plan) error) (plan Plan, err error) {
 	c.Conn.Notef("the history is on nodes of version 0.4, so this rollback does not recognize Redis locks or renewed TTLs")
+	sent := time.Now()
 	keys, past, err := c.KeysAt(ctx, o.Since)
 	if err != nil {
 		return plan, err
 	}
+	c.Conn.WarnOfClockSkew(o.Since, past, sent)
 	skew := time.Until(past.Now)
 	var states []bulk.KeyState
 	expired := make(map[string]bool)

@@ -57,7 +57,7 @@ func ClockSkew(when client.Moment, p client.Past, sent, received time.Time) stri
 		return ""
 	}
 	return "warning: the clock of node " + Printable(p.Node) + " is " + Age(skew) + " " + direction +
-		" this machine's, and timestamps refer to that node's clock; if yours comes from another clock, use a duration such as 10m"
+		" this machine's, and timestamps refer to that node's clock; if your timestamp comes from another clock, use a duration such as 10m"
 }
 
 // Gap describes a period whose changes may be missing from a history.
