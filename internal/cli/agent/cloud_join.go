@@ -36,11 +36,11 @@ type joinFlag struct{ pflag.Value }
 func redactCloudQueries(f *pflag.Flag) { f.Value = joinFlag{f.Value} }
 
 func (f joinFlag) Set(list string) error {
-	if !cloudQuery.MatchString(list) {
+	if !cloudQuery.MatchString(f.String() + list) { // a query may continue in another --join
 		return f.Value.Set(list)
 	}
 	entries, err := listflag.Split(list)
-	if err != nil { // the query quotes its values
+	if err != nil { // usually a query with quoted values
 		return f.Value.Set(invalidQuery)
 	}
 	for i, entry := range entries {
@@ -49,21 +49,21 @@ func (f joinFlag) Set(list string) error {
 	return f.Value.Set(strings.Join(slices.Compact(entries), ","))
 }
 
-// redactSeed replaces an entry of --join if it is part of a cloud query. Commas
-// split a query too, and a part without "=" cannot be told from a host name.
+// redactSeed replaces an entry of --join unless it looks like an ordinary address. Commas
+// split a cloud query too, and a part that is a single word cannot be told from a host name.
 func redactSeed(seed string) string {
-	if !strings.ContainsAny(seed, "=\",\n") {
-		return seed
+	token, host := "", seed
+	if before, after, ok := strings.Cut(seed, "@"); ok && isBareToken(before) {
+		token, host = before+"@", after
 	}
-	token, _, hasToken := strings.Cut(seed, "@")
-	_, _, err := net.SplitHostPort(remote.WithPort(seed, remote.MeshPort))
+	_, _, err := net.SplitHostPort(remote.WithPort(host, remote.MeshPort))
 	switch {
-	case err != nil, hasToken && !isBareToken(token):
+	case err != nil, token == "" && (strings.Contains(host, "@") || isBareToken(host) || strings.HasPrefix(host, "mkvt_")):
 		return invalidQuery
-	case hasToken: // without its join token, the node would start unsecured
-		return token + "@" + redactedQuery
+	case strings.ContainsAny(seed, "=\", \n"):
+		return token + redactedQuery // without its join token, the node would start unsecured
 	}
-	return redactedQuery
+	return seed
 }
 
 // CheckUnquotedQuery returns an error if the shell has split a cloud query in --join into the agent's

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -23,12 +24,19 @@ func TestCloudAutoJoin(t *testing.T) {
 		`127.0.0.2,provider=aws secret_access_key=hunter2,127.0.0.3`: {"127.0.0.2", redactedQuery, "127.0.0.3"},
 		`"provider=aws secret_access_key=x,hunter2","127.0.0.2"`:     {redactedQuery, "127.0.0.2"},
 		`provider=os password="a\",hunter2,b",127.0.0.2`:             {invalidQuery},
+		`provider=os password=x,hunter2 y`:                           {redactedQuery},
+		`hunter2:a:b,provider=os`:                                    {invalidQuery, redactedQuery},
+		`provider=aws|secret_access_key=hunter2|127.0.0.2`:           {redactedQuery, redactedQuery, "127.0.0.2"},
 		`mkvj_abc@provider=aws secret_access_key=hunter2`:            {"mkvj_abc@" + redactedQuery},
 	} {
 		var s Settings
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 		s.AddFlags(flags)
-		if err := flags.Parse([]string{"--name=host-1", "--durability=memory", "--bind=127.0.0.1:0", "--http=off", "--join", join}); err != nil {
+		args := []string{"--name=host-1", "--durability=memory", "--bind=127.0.0.1:0", "--http=off"}
+		for value := range strings.SplitSeq(join, "|") {
+			args = append(args, "--join", value)
+		}
+		if err := flags.Parse(args); err != nil {
 			t.Fatal(err)
 		}
 		if !slices.Equal(s.Join, want) {
@@ -36,8 +44,8 @@ func TestCloudAutoJoin(t *testing.T) {
 		}
 		warnings, errs := Check(t.Context(), Options{Settings: s}, "")
 		if want[0] == invalidQuery {
-			if len(warnings) != 0 || len(errs) != 1 || !errors.Is(errs[0], errCloudJoin) {
-				t.Errorf("%s: got %q and %q, want only the error for cloud auto-join", join, warnings, errs)
+			if len(warnings) != 0 || !errors.Is(cmp.Or(errs...), errCloudJoin) {
+				t.Errorf("%s: got %q and %q, want the error for cloud auto-join", join, warnings, errs)
 			}
 		} else if !slices.Equal(warnings, []string{errCloudJoin.Error()}) || slices.Contains(errs, errCloudJoin) {
 			t.Errorf("%s: got %q and %q, want one warning that names cloud auto-join", join, warnings, errs)
