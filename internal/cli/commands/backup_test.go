@@ -161,6 +161,7 @@ func TestRestoreIntoExistingKeys(t *testing.T) {
 		run(codeUsage, "restore", file, "--wins", "me")
 		run(codeUsage, "restore", file, "--exact")
 		run(codeNotFound, "restore", file, "--keyspaces", "other")
+		run(codeUsage, "restore", file, "--keyspaces", "", "--wins", "backup")
 		run(codeNotFound, "backup", file, "--keyspaces", "other")
 	})
 }

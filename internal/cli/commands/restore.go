@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/listflag"
 )
@@ -30,6 +31,9 @@ func (a *app) restoreCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := keypath.CheckKeyspaces(o.Keyspaces); err != nil {
 				return err
+			}
+			if cmd.Flags().Changed("keyspaces") && len(o.Keyspaces) == 0 && o.Wins == "backup" { // an unset shell variable must not widen the selection
+				return usererr.Usagef("--keyspaces is empty; name the keyspaces to overwrite, or omit the flag to overwrite all")
 			}
 			restore, err := backup.OpenRestore(a.input(args[0]), o)
 			if err != nil {

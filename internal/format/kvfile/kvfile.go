@@ -42,7 +42,7 @@ func (o Options) Check() error {
 	switch {
 	case !slices.Contains([]Format{"", Env, Plain, CSV, JSON, Object}, o.Format):
 		return fmt.Errorf("unknown --format %q; use env, plain, csv, json or object", o.Format)
-	case len(o.Columns) == 1, len(o.Columns) > 3, slices.Contains(o.columnNames(), ""):
+	case o.Columns != nil && len(o.Columns) < 2, len(o.Columns) > 3, slices.Contains(o.columnNames(), ""):
 		return errors.New("--columns needs KEY,VALUE or KEY,VALUE,EXPIRES, as header names or as positions such as 1,2")
 	case len(slices.Compact(slices.Sorted(slices.Values(o.columnNames())))) < len(o.Columns):
 		return errors.New("--columns lists a column twice")
