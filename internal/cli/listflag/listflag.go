@@ -3,6 +3,7 @@ package listflag
 
 import (
 	"encoding/csv"
+	"errors"
 	"slices"
 	"strings"
 
@@ -21,11 +22,28 @@ func Define(flags *pflag.FlagSet, p *[]string, name string, value []string, usag
 }
 
 // Split returns the entries of a list. As in CSV, a quoted entry may contain commas and newlines.
+// Several lines probably come from a file, so Split then omits comment lines, indentation and empty entries.
 func Split(text string) ([]string, error) {
-	r := csv.NewReader(strings.NewReader(text))
+	r := csv.NewReader(strings.NewReader(strings.TrimPrefix(text, "\ufeff")))
 	r.FieldsPerRecord = -1
+	if strings.Contains(strings.TrimSpace(text), "\n") {
+		r.Comment = '#'
+	}
 	lines, err := r.ReadAll()
-	return slices.Concat(lines...), err
+	if err != nil {
+		return nil, err
+	}
+	entries := slices.Concat(lines...)
+	if len(lines) > 1 {
+		for i, entry := range entries {
+			entries[i] = strings.TrimSpace(entry)
+		}
+		entries = slices.DeleteFunc(entries, func(entry string) bool { return entry == "" })
+	}
+	if len(entries) == 0 && text != "" {
+		return nil, errors.New("the list has only blank lines and comments")
+	}
+	return entries, nil
 }
 
 type list struct{ pflag.Value }
@@ -34,9 +52,6 @@ func (l list) Set(text string) error {
 	entries, err := Split(text)
 	if err != nil {
 		return err
-	}
-	if len(entries) == 0 {
-		return l.Value.Set(text)
 	}
 	for i, entry := range entries {
 		entries[i] = `"` + strings.ReplaceAll(entry, `"`, `""`) + `"`

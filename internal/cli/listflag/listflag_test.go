@@ -17,7 +17,11 @@ func TestDefine(t *testing.T) {
 		{[]string{"a, b,", "c"}, []string{"a", " b", "", "c"}},
 		{[]string{"a\nb,c\r\n\nd\n"}, []string{"a", "b", "c", "d"}},
 		{[]string{"\"a,\n\"\"b\"\nc"}, []string{"a,\n\"b", "c"}},
+		{[]string{"  a,\n  b\n  "}, []string{"a", "b"}},
+		{[]string{"\ufeff# the \"old\" hosts\r\na\r\n#b"}, []string{"a"}},
+		{[]string{"#*#\n"}, []string{"#*#"}},
 		{[]string{"a\nb\"c"}, nil},
+		{[]string{" \n "}, nil},
 		{[]string{"\n"}, nil},
 	} {
 		var got []string
