@@ -109,8 +109,9 @@ func TestImportOfListingsAndTables(t *testing.T) {
 			if want := "line 2: \"web 1\" = \"10.0.0.1\"\nline 3: \"db 1\" = \"\"\n"; r.stderr != want || r.stdout != keyspace+": 2 would be put, 0 deleted, 0 equal\n" {
 				t.Errorf("%s, dry run: got %+v, want the preview %q", keyspace, r, want)
 			}
-			if r := bed.meshkv("import", keyspace, table, "--columns", "", "--addr", addr); r.code != codeUsage {
-				t.Errorf("without columns: got %+v", r)
+			plain := bed.meshkv("import", keyspace, table, "--dry-run", "--addr", addr)
+			if r := bed.meshkv("import", keyspace, table, "--columns", "", "--dry-run", "--addr", addr); r.code != plain.code || r.stderr != plain.stderr {
+				t.Errorf("with empty --columns: got %+v, want %+v", r, plain)
 			}
 			must("import", keyspace, table, "--columns", "Host name,IP address")
 			listing := writeFile(t, must("ls", keyspace, "-o", "json"))

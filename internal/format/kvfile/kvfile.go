@@ -42,7 +42,7 @@ func (o Options) Check() error {
 	switch {
 	case !slices.Contains([]Format{"", Env, Plain, CSV, JSON, Object}, o.Format):
 		return fmt.Errorf("unknown --format %q; use env, plain, csv, json or object", o.Format)
-	case o.Columns != nil && len(o.Columns) < 2, len(o.Columns) > 3, slices.Contains(o.columnNames(), ""):
+	case len(o.Columns) == 1, len(o.Columns) > 3, slices.Contains(o.columnNames(), ""):
 		return errors.New("--columns needs KEY,VALUE or KEY,VALUE,EXPIRES, as header names or as positions such as 1,2")
 	case len(slices.Compact(slices.Sorted(slices.Values(o.columnNames())))) < len(o.Columns):
 		return errors.New("--columns lists a column twice")
@@ -103,6 +103,9 @@ func Read(file io.ReaderAt, o Options, emit func(Record) error) (notes []string,
 		return nil, err
 	}
 	r := &reader{Options: o, emit: emit}
+	if len(r.Columns) == 0 {
+		r.Columns = nil // an empty list selects the default
+	}
 	if r.Delimiter != "" {
 		r.Format = CSV
 	}
