@@ -57,7 +57,7 @@ func redactSeed(seed string) string {
 		token, host = before+"@", after
 	}
 	_, _, err := net.SplitHostPort(remote.WithPort(host, remote.MeshPort))
-	switch {
+	switch { // the node would reject an invalid address or token, but never sees a redacted one
 	case err != nil, token == "" && (strings.Contains(host, "@") || isBareToken(host) || strings.HasPrefix(host, "mkvt_")):
 		return invalidQuery
 	case strings.ContainsAny(seed, "=\", \n"):

@@ -26,15 +26,19 @@ func Define(flags *pflag.FlagSet, p *[]string, name string, value []string, usag
 func Split(text string) ([]string, error) {
 	r := csv.NewReader(strings.NewReader(strings.TrimPrefix(text, "\ufeff")))
 	r.FieldsPerRecord = -1
-	if strings.Contains(strings.TrimSpace(text), "\n") {
-		r.Comment = '#'
+	hasLines := strings.Contains(strings.TrimSpace(text), "\n")
+	if hasLines {
+		r.Comment, r.TrimLeadingSpace = '#', true
 	}
 	lines, err := r.ReadAll()
 	if err != nil {
 		return nil, err
 	}
+	if hasLines { // the reader omits only the comments that are not indented
+		lines = slices.DeleteFunc(lines, func(line []string) bool { return strings.HasPrefix(line[0], "#") })
+	}
 	entries := slices.Concat(lines...)
-	if len(lines) > 1 {
+	if hasLines || len(lines) > 1 { // the second line may be only indentation
 		for i, entry := range entries {
 			entries[i] = strings.TrimSpace(entry)
 		}

@@ -19,6 +19,8 @@ func TestDefine(t *testing.T) {
 		{[]string{"\"a,\n\"\"b\"\nc"}, []string{"a,\n\"b", "c"}},
 		{[]string{"  a,\n  b\n  "}, []string{"a", "b"}},
 		{[]string{"\ufeff# the \"old\" hosts\r\na\r\n#b"}, []string{"a"}},
+		{[]string{"  a\n  "}, []string{"a"}},
+		{[]string{"# hosts\n  \"a,b\",\n  # old"}, []string{"a,b"}},
 		{[]string{"#*#\n"}, []string{"#*#"}},
 		{[]string{"a\nb\"c"}, nil},
 		{[]string{" \n "}, nil},
