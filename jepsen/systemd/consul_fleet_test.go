@@ -181,7 +181,9 @@ func (h *host) lookUp(port int, service string) (hosts []int, err error) {
 		return nil, err
 	}
 	defer conn.Close()
-	reply, _, err := new(dns.Client).ExchangeWithConn(new(dns.Msg).SetQuestion(service+".service.consul.", dns.TypeA), &dns.Conn{Conn: conn})
+	// Without EDNS, Consul answers with at most three instances, which it picks at random.
+	query := new(dns.Msg).SetQuestion(service+".service.consul.", dns.TypeA).SetEdns0(dns.DefaultMsgSize, false)
+	reply, _, err := new(dns.Client).ExchangeWithConn(query, &dns.Conn{Conn: conn})
 	if err != nil {
 		return nil, err
 	}
