@@ -28,6 +28,7 @@ type Check struct {
 	Name, File, What, Breaks string // same meaning as in Mutant
 	Package, Test            string
 	Seed                     string // with which the random operator finds the bug; empty for other tests
+	Plan                     string // replaces Seed if a generated plan finds the bug only in some runs
 }
 
 // Checks reads the headers of all patches in dir, sorted by name.
@@ -40,7 +41,9 @@ func Checks(dir string) (all []Check, err error) {
 		c, test := Check{Name: nameOf(file), File: file}, ""
 		fields := map[string]*string{"Breaks": &c.Breaks, "Test": &test}
 		if filepath.Base(dir) == "operator" {
-			fields["Seed"] = &c.Seed
+			if _, err := readHeader(file, map[string]*string{"Plan": &c.Plan}); err != nil {
+				fields["Seed"] = &c.Seed
+			}
 		}
 		what, cerr := readHeader(file, fields)
 		c.What = what

@@ -10,8 +10,8 @@ import (
 	"github.com/meshkv/meshkv/jepsen/mutants"
 )
 
-// TestOperatorCatchesMutants verifies that the random operator passes the seed that each patch in
-// operator/ names on the unmodified product, and reports a violation with the patch:
+// TestOperatorCatchesMutants verifies that the random operator passes the seed or plan that each patch
+// in operator/ names on the unmodified product, and reports a violation with the patch:
 //
 //	go test -tags integration -timeout 1h ./jepsen/mutants -run TestOperatorCatchesMutants -v -mutant all
 func TestOperatorCatchesMutants(t *testing.T) {
@@ -27,14 +27,14 @@ func TestOperatorCatchesMutants(t *testing.T) {
 		t.Fatalf("there is no patch %q in operator/", *mutant)
 	}
 	run := func(t *testing.T, c mutants.Check, buildFlags ...string) string {
-		flags := append(buildFlags, "-operator.seeds", c.Seed, "-operator.shrink", "0")
+		flags := append(buildFlags, "-operator.seeds", c.Seed, "-operator.plan", c.Plan, "-operator.shrink", "0")
 		return goTest(t, c.Package, []string{c.Test}, flags...)
 	}
 	violation := regexp.MustCompile(`VIOLATION (.*)`)
 	for _, c := range all {
 		t.Run(c.Name, func(t *testing.T) {
 			if out := run(t, c); !hasResult(out, "PASS", c.Test) {
-				t.Fatalf("MISSED %s: seed %s does not pass on the unmodified product:\n%s", c.Name, c.Seed, out)
+				t.Fatalf("MISSED %s: the plan does not pass on the unmodified product:\n%s", c.Name, out)
 			}
 			patched, err := mutants.BuildOverlay(t.Context(), c.File, t.TempDir())
 			if err != nil {
