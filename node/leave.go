@@ -171,7 +171,8 @@ func (n *Node) leaveMesh(ctx context.Context) error {
 func (n *Node) ForceLeave(ctx context.Context, name string) error {
 	name = shortname.Of(name)
 	err := n.removeMember(ctx, name)
-	if err != nil && !errors.Is(err, client.ErrNotFound) {
+	// A name that is no member can still own a subnet. A member of unknown status keeps its subnet.
+	if err != nil && (!errors.Is(err, client.ErrNotFound) || n.directory.View().Has(name)) {
 		return err
 	}
 	owned, releaseErr := subnets.Release(ctx, n, name)
@@ -199,11 +200,14 @@ func (n *Node) removeMember(ctx context.Context, name string) error {
 		return &usererr.Error{Text: fmt.Sprintf("%v: %s", client.ErrBadRequest, text), Cause: errors.Join(client.ErrBadRequest, err)}
 	case errors.Is(err, mesh.ErrUnknownMember) && m.Unmonitored && m.Record != nil:
 		return fmt.Errorf("%w: %w: this node does not know its status yet; retry when 'meshkv members' lists it as failed", client.ErrNotFound, err)
+	case errors.Is(err, mesh.ErrUnknownMember) && !n.directory.View().Has(name) && n.forceRemoved.contains(name):
+		return nil // this node has removed the member, and has not heard from it since
 	case errors.Is(err, mesh.ErrUnknownMember):
 		return fmt.Errorf("%w: %w", client.ErrNotFound, err)
 	case err != nil:
 		return fmt.Errorf("%w: %w", client.ErrUnavailable, err)
 	}
+	n.forceRemoved.add(name)
 	// Close the member's incarnations now, which deletes its ephemeral keys. The
 	// membership event would do that too, but possibly after the caller's next read.
 	n.incarnations.CloseNode(name)

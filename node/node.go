@@ -84,7 +84,8 @@ type Node struct {
 	services     *services.Catalog
 	holds        *hold.Table
 
-	end shutdownState
+	forceRemoved removedMembers
+	end          shutdownState
 }
 
 // apiServers holds the servers that accept API calls.

@@ -94,6 +94,9 @@ func (v *View) Member(name string) *Member {
 	return &Member{Name: name, Unmonitored: true, Since: v.started, levelUnknown: true}
 }
 
+// Has reports whether the mesh, the directory or a link knows the named node.
+func (v *View) Has(name string) bool { return v.find(name) != nil }
+
 func (v *View) find(name string) *Member {
 	i, ok := slices.BinarySearchFunc(v.All, name, func(m *Member, name string) int { return cmp.Compare(m.Name, name) })
 	if !ok {
