@@ -161,7 +161,9 @@ func TestRestoreIntoExistingKeys(t *testing.T) {
 		run(codeUsage, "restore", file, "--wins", "me")
 		run(codeUsage, "restore", file, "--exact")
 		run(codeNotFound, "restore", file, "--keyspaces", "other")
-		run(codeUsage, "restore", file, "--keyspaces", "", "--wins", "backup")
+		if r := run(0, "restore", file, "--keyspaces", "", "--wins", "backup"); !strings.Contains(r.stderr, "--keyspaces is empty") {
+			t.Errorf("an empty list of keyspaces: got %+v, want a warning", r)
+		}
 		run(codeNotFound, "backup", file, "--keyspaces", "other")
 	})
 }

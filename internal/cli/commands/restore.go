@@ -7,7 +7,6 @@ import (
 
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
-	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
 	"github.com/meshkv/meshkv/internal/cli/listflag"
 )
@@ -32,8 +31,8 @@ func (a *app) restoreCommand() *cobra.Command {
 			if err := keypath.CheckKeyspaces(o.Keyspaces); err != nil {
 				return err
 			}
-			if cmd.Flags().Changed("keyspaces") && len(o.Keyspaces) == 0 && o.Wins == "backup" { // an unset shell variable must not widen the selection
-				return usererr.Usagef("--keyspaces is empty; name the keyspaces to overwrite, or omit the flag to overwrite all")
+			if cmd.Flags().Changed("keyspaces") && len(o.Keyspaces) == 0 && o.Wins == "backup" { // possibly an unset shell variable
+				a.note("warning: --keyspaces is empty, which selects all keyspaces in the file")
 			}
 			restore, err := backup.OpenRestore(a.input(args[0]), o)
 			if err != nil {
