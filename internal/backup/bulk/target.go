@@ -72,7 +72,7 @@ func (c *Conn) OpenPrefix(ctx context.Context, name, prefix string) (*Target, er
 	switch _, err := t.Revision(ctx); { // only a strong keyspace has a revision
 	case errors.Is(err, client.ErrNeedsStrong):
 		t.Strong = nil
-	case errors.Is(err, client.ErrNotFound):
+	case errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining):
 		t.Strong, t.Absent = nil, true
 	case err != nil:
 		return nil, err

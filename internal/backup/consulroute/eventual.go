@@ -55,7 +55,7 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 			continue
 		}
 		fences, err := t.Conn.LocalFences(ctx, s.Name)
-		if err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrNeedsStrong) {
+		if errors.Is(err, client.ErrJoining) || err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrNeedsStrong) {
 			return err
 		}
 		if i := slices.IndexFunc(fences, func(f bulk.Fence) bool { return f.Keyspace == t.Name() }); i >= 0 {

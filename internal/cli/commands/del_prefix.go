@@ -53,7 +53,7 @@ func (a *app) deletePrefix(ctx context.Context, address string, dryRun, yes, tim
 	switch {
 	case err != nil && count > 0:
 		return fmt.Errorf("del --prefix %s: stopped after deleting %s, and can be repeated to delete the rest: %w", what, display.Keys(count), err)
-	case err != nil && !errors.Is(err, client.ErrNotFound): // a missing keyspace is not an error: there is nothing to delete
+	case errors.Is(err, client.ErrJoining), err != nil && !errors.Is(err, client.ErrNotFound): // a missing keyspace is not an error, unless it may exist
 		return fmt.Errorf("del --prefix %s: %w", what, err)
 	case count == 0:
 		a.note(notes.NoPrefix(ctx, c, keyspace, prefix))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/testnet"
+	"github.com/meshkv/meshkv/node"
 )
 
 func TestDeletePrefix(t *testing.T) {
@@ -36,6 +37,16 @@ func TestDeletePrefix(t *testing.T) {
 			remaining("")
 		}
 		bed.meshkv("del", "--prefix", "missing/a", addr).expect(t, codeOK, "deleted 0 keys")
+	})
+}
+
+// The first of three servers cannot tell a new cluster from one whose data it has lost.
+func TestKeyspaceThatMayExistIsNotReportedAsMissing(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s1 := bed.cluster.Start(node.Config{Name: "s1", Server: true, BootstrapServers: []string{"s1", "s2", "s3"}})
+		addr := "--addr=" + s1.Node.APIAddr()
+		bed.meshkv("del", "--prefix", "jobs/a", addr).expect(t, codeUnavailable, "may exist")
+		bed.meshkv("keyspace", "info", "jobs", addr).expect(t, codeUnavailable, "may exist")
 	})
 }
 

@@ -102,7 +102,7 @@ func (a *app) keyspaceInfo(ctx context.Context, c remote.Node, name string) erro
 		}
 	}
 	err = a.strongInfo(ctx, c, name)
-	if i < 0 && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong)) {
+	if i < 0 && (errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining) || errors.Is(err, client.ErrNeedsStrong)) {
 		return noKeyspace(name)
 	}
 	return err
