@@ -45,6 +45,7 @@ var fixedPlans = map[string]string{
 	"a Consul bridge beside faults":        "open servers=1 agents=1 workloads=bridge fault/kill+agent+long fault/full-disk+agent+restart fault/cut+agent+overlap",
 	"ephemeral keys after a clock step":    "open servers=1 agents=1 workloads=owner fault/wrong-clock:7+agent+long",
 	"strong puts at a wiped server":        "open servers=3 agents=0 workloads=strong-set wipe+leftover+no-join",
+	"strong reads at a wiped server":       "open servers=3 agents=0 workloads=cas wipe+kill+leftover+no-join wipe:1+kill+leftover+no-join",
 	"an undo after a partition":            "open servers=1 agents=3 workloads=keys,counters undo/keys+split undo/counters:1+split",
 	"an undo after a partition of a pair":  "open servers=1 agents=1 workloads=keys undo/keys+split",
 	"a rollback across a removal":          "open servers=1 agents=0 workloads=strong-keys backup remove/strong-keys+busy rollback/strong-keys",

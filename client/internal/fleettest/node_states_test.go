@@ -445,10 +445,15 @@ func TestStrongHandleWaitsForServersBesideAnotherNewNode(t *testing.T) {
 				if _, err := jobs.Put(ctx, "lost", nil, nil); !errors.Is(err, client.ErrJoining) {
 					t.Errorf("Put before any server was reached: got %v, want ErrJoining", err)
 				}
-				// Programs for version 0.4 test for ErrNotFound, and then create the keyspace.
+				// Programs for version 0.4 test for ErrNoKeyspace, and then create the keyspace.
 				for _, err := range []error{errOf(jobs.Get(ctx, "k", nil)), errOf(jobs.Lock(ctx, "k", nil))} {
 					if !errors.Is(err, client.ErrJoining) || !errors.Is(err, client.ErrNoKeyspace) {
 						t.Errorf("got %v, want an error that matches ErrJoining and ErrNoKeyspace", err)
+					}
+				}
+				for _, err := range []error{errOf(jobs.Get(ctx, "k", nil)), errOf(client.Persist(ctx, jobs, "k"))} {
+					if !errors.Is(err, client.ErrJoining) || errors.Is(err, client.ErrNotFound) {
+						t.Errorf("call on an existing key: got %v, want an error that matches ErrJoining, but not ErrNotFound", err)
 					}
 				}
 				nodetest.Settle(10 * time.Second)
@@ -519,6 +524,52 @@ func TestStrongMapWaitsAtNodeThatMissedTheCreation(t *testing.T) {
 		nodetest.Await(t, "the map has the key, or has ended", func() bool { return m.Len() == 1 || m.Err() != nil })
 		if m.Err() != nil {
 			t.Error(m.Err())
+		}
+	})
+}
+
+// A server without a disk and without seeds looks like a new cluster until a member dials it.
+func TestWipedServerDoesNotReportStrongDataAsMissing(t *testing.T) {
+	calls := map[string]func(context.Context, client.Strong) error{
+		"Get": func(ctx context.Context, s client.Strong) error { return errOf(s.Get(ctx, "k", nil)) },
+		"Txn": func(ctx context.Context, s client.Strong) error {
+			return errOf(s.Txn(ctx, &client.Txn{Then: []client.TxnOp{{Put: &client.TxnPut{Key: "k"}}}}))
+		},
+	}
+	for name, call := range calls {
+		t.Run(name, func(t *testing.T) {
+			bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+				ctx := t.Context()
+				server := c.Form(nodetest.Shape{Servers: 3})[0]
+				c.CreateStrong("jobs", 3)
+				valueOf(valueOf(server.Node.Strong(ctx, "jobs")).Put(ctx, "k", nil, nil))
+				server.Crash()
+				server.Disk.Wipe()
+				server.Config.Join = nil
+				c.Net.Isolate(server.Name(), "new")
+				server.Start()
+				empty := c.Start(node.Config{Name: "new", Join: []string{server.JoinAddr(false)}}) // syncing with it proves nothing
+				if err := empty.Node.WaitReady(ctx); err != nil {
+					t.Fatal(err)
+				}
+				jobs := valueOf(open(server).Strong(ctx, "jobs"))
+				time.AfterFunc(time.Second, c.Net.Heal)
+				if err := call(ctx, jobs); errors.Is(err, client.ErrNotFound) {
+					t.Errorf("got %v for a key that exists", err)
+				}
+				nodetest.AwaitNil(t, func() error { return call(ctx, jobs) })
+			})
+		})
+	}
+}
+
+// The first call at a new cluster's only server waits for the placement table.
+func TestNewServerReportsMissingStrongKeyspace(t *testing.T) {
+	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
+		server := c.Start(node.Config{Name: "s1", Server: true, BootstrapServers: []string{"s1"}})
+		_, err := valueOf(open(server).Strong(t.Context(), "jobs")).Get(t.Context(), "k", nil)
+		if outcomeOf(err) != missing {
+			t.Errorf("got %v, want ErrNotFound", err)
 		}
 	})
 }

@@ -111,11 +111,12 @@ func (r *Router) awaitStrongExists(ctx context.Context, name string) bool {
 // ConfirmMissing returns missing, the error of a lookup that has not found a strong keyspace, if
 // this node can vouch for it. Otherwise it returns client.ErrJoining.
 func (r *Router) ConfirmMissing(ctx context.Context, name string, missing error) error {
+	wasEventual := r.cfg.Strong.IsEventual(name)
 	if err := r.checkKnowsStrong(ctx, name); err != nil {
 		return err
 	}
-	if r.cfg.Strong.Exists(name) {
-		return fmt.Errorf("%w: this node has only just learned of strong keyspace %s; retry", client.ErrJoining, name)
+	if r.cfg.Strong.Exists(name) || !wasEventual && r.cfg.Strong.IsEventual(name) {
+		return fmt.Errorf("%w: this node has only just learned of keyspace %s; retry", client.ErrJoining, name)
 	}
 	return missing
 }
@@ -134,25 +135,23 @@ func (r *Router) checkKnowsStrong(ctx context.Context, name string) error {
 	// The nodes of a new cluster are synced shortly before they have a placement table.
 	settling, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
-	for !r.knowsStrongKeyspaces() {
+	for !r.cfg.Strong.KnowsAll() {
 		if set.MemberList() != knowledge.Synced || wait.Sleep(settling, settlePollInterval) != nil {
-			return fmt.Errorf("%w: this node is not in contact with its cluster's servers, and has not heard of strong keyspace %s; %w", client.ErrJoining, name, op.ErrMayExist)
+			cause := "this node is not in contact with its cluster's servers"
+			if r.cfg.Strong.AwaitsTable() {
+				cause = "this server has not created or found a placement table"
+			}
+			return fmt.Errorf("%w: %s, and has not heard of strong keyspace %s; %w", client.ErrJoining, cause, name, op.ErrMayExist)
 		}
 	}
 	set.Discover(name) // apply an entry that has arrived meanwhile
 	return nil
 }
 
-const settleTimeout, settlePollInterval = 3 * time.Second, 50 * time.Millisecond
-
-// knowsStrongKeyspaces reports whether this node would have heard of every strong keyspace.
-func (r *Router) knowsStrongKeyspaces() bool {
-	newcomer := r.cfg.Replicas.Newcomer() // new nodes that have met only each other are synced too
-	if r.cfg.Strong.PlacementID() == "" {
-		return !newcomer // a cluster without servers has none
-	}
-	return r.cfg.Replicas.MemberList() == knowledge.Synced && (!newcomer || r.cfg.Strong.HasEntries())
-}
+// settleTimeout outlasts the 3 s for which a new server waits for an existing cluster, and the
+// creation of its placement table. It ends before a client abandons an attempt, after 5 s, because
+// a rejected write would then have an unknown outcome.
+const settleTimeout, settlePollInterval = 4 * time.Second, 50 * time.Millisecond
 
 // checkExpectation implements client.Call.ExpectStrong.
 func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
@@ -162,13 +161,8 @@ func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
 	if err := r.checkKnowsStrong(ctx, c.Keyspace); err != nil {
 		return err
 	}
-	// A server that has lost its disk, and has no seeds, looks like a new cluster until a member dials it.
-	s, name := r.cfg.Strong, c.Keyspace
-	if s.IsServer() && s.PlacementID() == "" && !s.IsStrong(name) && !s.IsEventual(name) && !holdings.IsSystem(name) {
-		return fmt.Errorf("%w: this server has not created or found a placement table, and has not heard of strong keyspace %s; %w", client.ErrJoining, name, op.ErrMayExist)
-	}
 	// An existing eventual keyspace accepts the write, because "meshkv del --prefix" relies on that.
-	if c.Changes() && !holdings.IsSystem(name) && !r.cfg.Replicas.Discover(name) && !s.IsStrong(name) {
+	if name := c.Keyspace; c.Changes() && !holdings.IsSystem(name) && !r.cfg.Replicas.Discover(name) && !r.cfg.Strong.IsStrong(name) {
 		return r.ConfirmMissing(ctx, name, fmt.Errorf("%w: %s", r.cfg.Replicas.MissingError(name), oldmessage.CreateStrong))
 	}
 	return nil

@@ -108,6 +108,7 @@ func (m *Manager) OpenHost(c ServerConfig) (err error) {
 		}
 	}
 	m.expects, m.heals, m.failed = c.Expect > 0, c.Heals, failed
+	m.bootstraps = m.expects || len(c.Bootstrap) > 0
 	m.now = c.Now
 	if c.Now == nil {
 		m.now = time.Now
