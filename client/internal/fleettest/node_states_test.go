@@ -445,7 +445,7 @@ func TestStrongHandleWaitsForServersBesideAnotherNewNode(t *testing.T) {
 				if _, err := jobs.Put(ctx, "lost", nil, nil); !errors.Is(err, client.ErrJoining) {
 					t.Errorf("Put before any server was reached: got %v, want ErrJoining", err)
 				}
-				// Programs for version 0.4 test for ErrNoKeyspace, and then create the keyspace.
+				// Programs for version 0.4 create the keyspace after such an error.
 				for _, err := range []error{errOf(jobs.Get(ctx, "k", nil)), errOf(jobs.Lock(ctx, "k", nil))} {
 					if !errors.Is(err, client.ErrJoining) || !errors.Is(err, client.ErrNoKeyspace) {
 						t.Errorf("got %v, want an error that matches ErrJoining and ErrNoKeyspace", err)

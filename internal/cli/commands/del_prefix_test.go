@@ -47,6 +47,7 @@ func TestKeyspaceThatMayExistIsNotReportedAsMissing(t *testing.T) {
 		addr := "--addr=" + s1.Node.APIAddr()
 		bed.meshkv("del", "--prefix", "jobs/a", addr).expect(t, codeUnavailable, "may exist")
 		bed.meshkv("keyspace", "info", "jobs", addr).expect(t, codeUnavailable, "may exist")
+		bed.meshkv("history", "jobs/a", "--revision", "1", addr).expect(t, codeUnavailable, "may exist")
 	})
 }
 

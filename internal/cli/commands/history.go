@@ -95,7 +95,7 @@ func (a *app) printStrongHistory(ctx context.Context, s client.Strong, key strin
 			case n > 1 && errors.Is(err, client.ErrCompacted):
 				fmt.Fprintf(a.stderr, "meshkv: versions before %d were compacted\n", revision+1)
 				return nil
-			case errors.Is(err, client.ErrNotFound):
+			case errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining):
 				return &usererr.Error{
 					Text:  fmt.Sprintf("history: the key does not exist; if it was deleted, pass --since 1h, or --revision with a revision at which it existed: %v", client.ErrNotFound),
 					Cause: client.ErrNotFound,
