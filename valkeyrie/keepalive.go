@@ -129,7 +129,7 @@ func (k *keeper) isGone(ctx context.Context, version client.Version) bool {
 	ctx, cancel := context.WithTimeout(ctx, keeperTimeout)
 	defer cancel()
 	e, err := k.store.strong.Get(ctx, k.key, &client.GetOptions{Linearizable: true})
-	return errors.Is(err, client.ErrNotFound) || err == nil && e.Version != version
+	return isAbsent(err) || err == nil && e.Version != version
 }
 
 // restore binds the key to a new session. It tries until that succeeds, the key is replaced, or ctx is done.
@@ -154,7 +154,7 @@ func (k *keeper) tryRestore(ctx context.Context, lost client.Version, maybeWritt
 	defer cancel()
 	opts := client.PutOptions{}
 	switch e, err := k.store.strong.Get(ctx, k.key, &client.GetOptions{Linearizable: true}); {
-	case errors.Is(err, client.ErrNotFound):
+	case isAbsent(err):
 		opts.IfAbsent = true
 	case err != nil:
 		return nil, none, err

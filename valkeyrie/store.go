@@ -105,12 +105,18 @@ func (s *Store) Close() error {
 	return err
 }
 
+// isAbsent reports whether err shows that a key does not exist. A node that cannot tell yet
+// returns an error that matches both ErrJoining and ErrNotFound.
+func isAbsent(err error) bool {
+	return errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining)
+}
+
 // storeError translates err to the errors of valkeyrie. It returns ErrKeyNotFound
 // unwrapped, because callers compare it with ==. It never returns ErrNotReachable for a
 // write that may have been applied, because callers would retry the write.
 func storeError(err error) error {
 	switch {
-	case errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining): // with both, the key may exist
+	case isAbsent(err):
 		return store.ErrKeyNotFound
 	case errors.Is(err, client.ErrNeedsStrong):
 		return fmt.Errorf("%w: %w", store.ErrCallNotSupported, err)
