@@ -35,29 +35,11 @@ var (
 
 // ErrNoKeyspace means that the node knows no keyspace with that name. It matches
 // ErrNotFound, which is what older nodes return in this case. If the node cannot tell yet
-// whether a strong keyspace exists, the error also matches ErrJoining. In that case, the error of
-// Get, [Expire] and [Persist] does not match ErrNotFound, because the key may exist.
+// whether a strong keyspace exists, the error also matches ErrJoining.
 var ErrNoKeyspace = fmt.Errorf("%w: no such keyspace", ErrNotFound)
 
 // isAbsent reports whether err shows that a key or keyspace does not exist.
 func isAbsent(err error) bool { return errors.Is(err, ErrNotFound) && !errors.Is(err, ErrJoining) }
-
-// keyError returns the error of a call for which ErrNotFound means that the key does not exist.
-func keyError(err error) error {
-	if errors.Is(err, ErrJoining) && errors.Is(err, ErrNotFound) {
-		return keyMayExistError{err}
-	}
-	return err
-}
-
-// A keyMayExistError matches everything that its cause matches, except ErrNotFound.
-type keyMayExistError struct{ cause error }
-
-func (e keyMayExistError) Error() string { return e.cause.Error() }
-func (e keyMayExistError) Is(target error) bool {
-	return target != ErrNotFound && errors.Is(e.cause, target)
-}
-func (e keyMayExistError) As(target any) bool { return errors.As(e.cause, target) }
 
 // ErrNotUpgraded means that a call needs a feature that some member of the cluster does not
 // support yet. The call was not executed. The error matches ErrBadRequest.

@@ -31,7 +31,7 @@ func changeExpiry(ctx context.Context, ks Keyspace, c Change) (Version, error) {
 	if err == nil && v.IsZero() { // the update changed nothing
 		err = ErrNotFound
 	}
-	return v, keyError(err)
+	return v, err
 }
 
 // Increment adds n to a counter, or to a plain value that is a decimal integer, which

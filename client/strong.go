@@ -7,7 +7,8 @@ import (
 
 // A Strong is a keyspace that is replicated with Raft. Writes are linearizable, and so
 // are reads unless they set Local. Any node can serve them. Without a quorum of voters,
-// calls fail with ErrNoQuorum by their deadline.
+// calls fail with ErrNoQuorum by their deadline. Test errors for ErrJoining before
+// ErrNotFound: if both match, the key may exist; see [ErrNoKeyspace].
 //
 // The keyspace has a revision that counts the commands that changed it. It starts at 1,
 // and is 2 after the first write. In the methods of Keyspace, a key's Version holds the

@@ -77,11 +77,6 @@ func newStrong(caller StrongCaller, ks Keyspace, now func() instant) *strongHand
 	return s
 }
 
-func (s *strongHandle) Get(ctx context.Context, key string, o *GetOptions) (Entry, error) {
-	e, err := s.Keyspace.Get(ctx, key, o)
-	return e, keyError(err)
-}
-
 // background runs f in a goroutine for which Close waits. If the handle is closed, it
 // returns false without running f.
 func (s *strongHandle) background(f func()) bool {

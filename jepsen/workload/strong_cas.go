@@ -150,7 +150,7 @@ func (c *registerClient) call(ctx context.Context, ks client.Strong, name string
 		ctx, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		var e client.Entry
-		if e, err = ks.Get(ctx, c.key, nil); errors.Is(err, client.ErrNotFound) {
+		if e, err = ks.Get(ctx, c.key, nil); isAbsent(err) {
 			err = nil
 		}
 		out.Value, v = string(e.Value), e.Version

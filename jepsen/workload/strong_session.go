@@ -124,7 +124,7 @@ func (s *Site) runSession(ctx context.Context, id int, at Node, key string, rng 
 		})
 		do(sessionRead, func(ctx context.Context, ks client.Strong) (any, error) {
 			_, err := ks.Get(ctx, key, nil)
-			if errors.Is(err, client.ErrNotFound) {
+			if isAbsent(err) {
 				return sessionStatus{Lost: true}, nil
 			}
 			if err != nil {

@@ -159,6 +159,12 @@ func (s *Site) At(ctx context.Context, n Node) (client.Keyspace, error) {
 	return c.Keyspace(ctx, s.Keyspace)
 }
 
+// isAbsent reports whether err shows that a strong key does not exist. A node that cannot tell yet
+// returns an error that matches both ErrJoining and ErrNotFound.
+func isAbsent(err error) bool {
+	return errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrJoining)
+}
+
 // OutcomeOf classifies the error of a write made with the native client.
 func OutcomeOf(err error) history.Outcome {
 	if err == nil {

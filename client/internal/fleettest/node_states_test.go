@@ -445,15 +445,10 @@ func TestStrongHandleWaitsForServersBesideAnotherNewNode(t *testing.T) {
 				if _, err := jobs.Put(ctx, "lost", nil, nil); !errors.Is(err, client.ErrJoining) {
 					t.Errorf("Put before any server was reached: got %v, want ErrJoining", err)
 				}
-				// Programs for version 0.4 create the keyspace after such an error.
+				// Programs for version 0.4 test for ErrNotFound, and then create the keyspace.
 				for _, err := range []error{errOf(jobs.Get(ctx, "k", nil)), errOf(jobs.Lock(ctx, "k", nil))} {
-					if !errors.Is(err, client.ErrJoining) || !errors.Is(err, client.ErrNoKeyspace) {
-						t.Errorf("got %v, want an error that matches ErrJoining and ErrNoKeyspace", err)
-					}
-				}
-				for _, err := range []error{errOf(jobs.Get(ctx, "k", nil)), errOf(client.Persist(ctx, jobs, "k"))} {
-					if !errors.Is(err, client.ErrJoining) || errors.Is(err, client.ErrNotFound) {
-						t.Errorf("call on an existing key: got %v, want an error that matches ErrJoining, but not ErrNotFound", err)
+					if !errors.Is(err, client.ErrJoining) || !errors.Is(err, client.ErrNoKeyspace) || !errors.Is(err, client.ErrNotFound) {
+						t.Errorf("got %v, want an error that matches ErrJoining, ErrNoKeyspace and ErrNotFound", err)
 					}
 				}
 				nodetest.Settle(10 * time.Second)

@@ -4,6 +4,5 @@ import "errors"
 
 // ErrMayExist marks the client.ErrJoining of a node that has not heard of a strong keyspace, and
 // cannot tell whether it exists. Version 0.4 returns client.ErrNoKeyspace in this case, so
-// applications get an error that matches both. See ErrNoKeyspace for the calls in which it does
-// not match client.ErrNotFound. Within a node, it matches only ErrJoining.
+// applications get an error that matches both. Within a node, it matches only ErrJoining.
 var ErrMayExist = errors.New("the keyspace may exist")
