@@ -41,7 +41,7 @@ func Pools(ctx context.Context, c *bulk.Conn, keyspace string, local bool, add f
 		pool := Pool{Name: []byte(name), First: r.First, Last: r.First + r.Size}
 		for a, err := range allocations(ctx, c, keyspace, name, 0, local) {
 			switch {
-			case errors.Is(err, client.ErrNotFound): // the pool was removed concurrently
+			case errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrNoKeyspace): // the pool was removed concurrently
 				continue
 			case err != nil:
 				return counts, err
