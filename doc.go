@@ -70,10 +70,11 @@
 //
 // # Handle errors
 //
-// Match errors with [errors.Is]. [client.ErrNotFound] and [client.ErrConflict] are results. After
-// [client.ErrUnavailable], [client.ErrJoining] or [client.ErrNoQuorum], retry later. A write that
-// returns [client.ErrUnknownOutcome] may have been applied. [client.ErrClosed] means that the node
-// has stopped, or that the client is closed.
+// Match errors with [errors.Is], in this order, because one error can match several values. A write
+// that returns [client.ErrUnknownOutcome] may have been applied. After [client.ErrUnavailable],
+// [client.ErrJoining] or [client.ErrNoQuorum], retry later. [client.ErrNotFound] and
+// [client.ErrConflict] are results. [client.ErrClosed] means that the node has stopped, or that the
+// client is closed.
 //
 // # Test
 //
