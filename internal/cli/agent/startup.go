@@ -97,6 +97,21 @@ func LacksCertificate(dir string) bool {
 	return HasNode(dir) && errors.Is(err, fs.ErrNotExist)
 }
 
+// checkStillEnrolled fails if a former member of a secured cluster has lost its certificate, and cannot
+// obtain another. It would create an empty, unsecured cluster, and answer as if that were its own.
+// See [Options.EnrolledFile].
+func (s *Settings) checkStillEnrolled(enrolledFile string) error {
+	if enrolledFile == "" || s.Durability == "memory" || s.Insecure || s.secured() {
+		return nil
+	}
+	if _, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem")); !errors.Is(err, fs.ErrNotExist) {
+		return nil // the node reports a directory that it cannot read
+	}
+	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; "+
+		"mount its disk, or if the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server); "+
+		"to run an unsecured node instead, delete %s", s.DataDir, enrolledFile)
+}
+
 // EnrollmentStatus describes what an agent with a join token waits for at its first start. It
 // omits the secret token. It is empty if there is no token, or if the node has a certificate.
 func (s *Settings) EnrollmentStatus() string {

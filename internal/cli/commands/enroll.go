@@ -201,6 +201,11 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	} else if err != nil {
 		return err
 	}
+	if a.service.HasConfig() {
+		if err := a.service.MarkEnrolled(); err != nil {
+			fmt.Fprintf(progress, "warning: %v; until you repeat this command as root, the agent starts as an unsecured node if it loses its data directory\n", err)
+		}
+	}
 	res := enrollResult{Name: e.Name, ClusterID: e.ClusterID, Server: e.Server, Changed: e.New, Archive: e.Archive, enrolled: e.New}
 	running = running && node.InUse(s.DataDir) // an agent that had just left has exited by now
 	if e.Archive != "" {

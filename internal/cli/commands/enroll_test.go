@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -23,7 +24,6 @@ import (
 // The tests in packaging/ use the real one.
 type packagedHost struct {
 	*testAgent
-	service          packaged.Service
 	enabled, running bool
 	properties       string // further lines of "systemctl show"
 }
@@ -147,6 +147,43 @@ func TestJoinWithoutSystemd(t *testing.T) {
 		}
 		server.start()
 		h.command("wait", "--timeout", "30s").must()
+	})
+}
+
+// A service without its data directory would form an unsecured cluster, and deny that any key exists.
+func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server, h := bed.startSecured("db-1"), bed.newPackagedHost("web-1")
+		wipe := func() {
+			h.kill()
+			h.running = false
+			h.sys.machine.Disk.Wipe()
+		}
+		const cause = "was a member of a secured cluster"
+		clusterID := h.enroll("join", server.joinLine()).ClusterID
+		wipe()
+		if h.tryStart() || h.exitCode() != codeUsage || !strings.Contains(h.log.String(), cause) {
+			t.Fatalf("the service did not refuse to start:\n%s", h.log.String())
+		}
+		if r := h.command("agent", "--check", "--config", h.service.Config).run(); r.code != codeOK || !strings.Contains(r.stderr, cause) {
+			t.Errorf("--check: got %+v, want a warning", r)
+		}
+		if got := h.enroll("join", server.joinLine()); !got.Ready || got.ClusterID != clusterID {
+			t.Errorf("second join: got %+v", got)
+		}
+
+		service := h.flags
+		for _, flags := range [][]string{{"--join", server.joinLine()}, {"--insecure"}, {"--data-dir", t.TempDir()}} {
+			wipe()
+			h.flags = slices.Concat(service, flags)
+			h.start()
+		}
+		wipe()
+		if err := os.Remove(h.service.EnrolledFile()); err != nil {
+			t.Fatal(err)
+		}
+		h.flags = service
+		h.start()
 	})
 }
 

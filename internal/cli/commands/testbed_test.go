@@ -13,6 +13,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/cli/agent"
+	"github.com/meshkv/meshkv/internal/cli/packaged"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/testutil/clitest"
@@ -127,6 +128,7 @@ type testAgent struct {
 	join       []string
 	flags      []string // further arguments
 	env        map[string]string
+	service    packaged.Service // zero if the package is not installed
 
 	log *output // stderr of the most recent start
 
@@ -184,6 +186,7 @@ func (a *testAgent) start() *testAgent {
 func (a *testAgent) tryStart() bool {
 	args := []string{"agent", "-o", "json", "--name", a.name, "--data-dir", a.dir, "--bind", a.bind, "--http", a.http, "--join", strings.Join(a.join, ",")}
 	a.cmd = a.sys.command(append(args, a.flags...)...).withEnv(a.env)
+	a.cmd.app.service = a.service
 	a.log = &a.cmd.stderr
 	reviewLog(a.t, a.name, a.log)
 	return a.cmd.start().stdout.AwaitLine()
