@@ -97,19 +97,23 @@ func LacksCertificate(dir string) bool {
 	return HasNode(dir) && errors.Is(err, fs.ErrNotExist)
 }
 
-// checkStillEnrolled fails if a former member of a secured cluster has lost its certificate, and cannot
-// obtain another. It would create an empty, unsecured cluster, and answer as if that were its own.
-// See [Options.EnrolledFile].
+// LostCertificate reports whether a node that has been a member of a secured cluster would start
+// unsecured: it has no certificate, cannot obtain one, and does not have --insecure. It returns
+// false if the caller may not read the data directory.
+func (s *Settings) LostCertificate() bool {
+	_, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem"))
+	return errors.Is(err, fs.ErrNotExist) && s.Durability != "memory" && !s.Insecure && !s.secured()
+}
+
+// checkStillEnrolled keeps a former member of a secured cluster from creating an empty, unsecured
+// cluster, whose answers its clients would trust. See [Options.EnrolledFile].
 func (s *Settings) checkStillEnrolled(enrolledFile string) error {
-	if enrolledFile == "" || s.Durability == "memory" || s.Insecure || s.secured() {
+	if enrolledFile == "" || !s.LostCertificate() {
 		return nil
 	}
-	if _, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem")); !errors.Is(err, fs.ErrNotExist) {
-		return nil // the node reports a directory that it cannot read
-	}
-	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; "+
-		"mount its disk, or if the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server); "+
-		"to run an unsecured node instead, delete %s", s.DataDir, enrolledFile)
+	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; mount its disk. "+
+		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server), or 'meshkv init' if no server is left. "+
+		"To run an unsecured node instead, delete %s", s.DataDir, enrolledFile)
 }
 
 // EnrollmentStatus describes what an agent with a join token waits for at its first start. It

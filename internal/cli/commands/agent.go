@@ -113,19 +113,20 @@ func (a *app) agentOptions(cmd *cobra.Command, s agent.Settings) agent.Options {
 		s.Bind = ""
 	}
 	o := agent.Options{Settings: s, DefaultDataDir: a.dataDir, LookupEnv: a.env, System: a.sys}
-	if config := cmd.Flags().Lookup("config"); config.Changed && a.service.Enrolled() && a.runsServiceNode(config.Value.String(), s.DataDir) {
+	// Supervisors pass --config. Without it, "meshkv agent" may still create an unsecured node in the service's directory.
+	if config := cmd.Flags().Lookup("config"); config.Changed && a.service.Enrolled() && runsServiceNode(a.service, config.Value.String(), s.DataDir, a.dataDir) {
 		o.EnrolledFile = a.service.EnrolledFile()
 	}
 	return o
 }
 
 // runsServiceNode reports whether an agent has the service's configuration file and data directory.
-func (a *app) runsServiceNode(config, dataDir string) bool {
-	if path, err := filepath.Abs(config); err != nil || path != a.service.Config {
+func runsServiceNode(service packaged.Service, config, dataDir, defaultDir string) bool {
+	if path, err := filepath.Abs(config); err != nil || path != service.Config {
 		return false
 	}
 	s, err := agent.ReadSettings(config) // the agent reports an invalid file
-	return err == nil && filepath.Clean(cmp.Or(dataDir, a.dataDir)) == filepath.Clean(cmp.Or(s.DataDir, a.dataDir))
+	return err == nil && filepath.Clean(cmp.Or(dataDir, defaultDir)) == filepath.Clean(cmp.Or(s.DataDir, defaultDir))
 }
 
 // runAgent runs an agent until it stops, and shows its startup progress on a terminal.

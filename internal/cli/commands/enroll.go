@@ -188,6 +188,12 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	if running && unit != nil && !unit.Running() {
 		return &usererr.Error{Text: "an agent other than meshkv.service uses " + s.DataDir + "; stop that agent, and repeat this command", Cause: client.ErrConflict}
 	}
+	// Such a service keeps restarting, and would start while the enrollment is incomplete.
+	if unit != nil && !running && a.service.Enrolled() && s.LostCertificate() {
+		if err := a.service.Stop(ctx); err != nil {
+			return err
+		}
+	}
 
 	progress := newStatusLine(a.stderr)
 	defer progress.show("")
@@ -203,7 +209,7 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	}
 	if a.service.HasConfig() {
 		if err := a.service.MarkEnrolled(); err != nil {
-			fmt.Fprintf(progress, "warning: %v; until you repeat this command as root, the agent starts as an unsecured node if it loses its data directory\n", err)
+			fmt.Fprintf(progress, "warning: %v; until %s exists, the service starts as an unsecured node if it loses its data directory\n", err, a.service.EnrolledFile())
 		}
 	}
 	res := enrollResult{Name: e.Name, ClusterID: e.ClusterID, Server: e.Server, Changed: e.New, Archive: e.Archive, enrolled: e.New}

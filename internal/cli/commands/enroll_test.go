@@ -25,6 +25,7 @@ import (
 type packagedHost struct {
 	*testAgent
 	enabled, running bool
+	restarting       bool   // the agent has failed, and systemd may start it at any moment
 	properties       string // further lines of "systemctl show"
 }
 
@@ -64,10 +65,15 @@ func (h *packagedHost) systemctl(_ context.Context, args ...string) (string, err
 		}
 		return text + h.properties + string(dropIn), nil
 	case "enable --now meshkv.service":
+		if h.restarting {
+			return "", errors.New("systemd may have started the agent during its enrollment")
+		}
 		h.enabled = true
 		if h.running = h.running || h.tryStart(); !h.running {
 			return "", errors.New("the job failed")
 		}
+	case "stop meshkv.service":
+		h.restarting = false
 	case "daemon-reload":
 	default:
 		return "", fmt.Errorf("the test cannot imitate systemctl %s", line)
@@ -168,6 +174,7 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 		if r := h.command("agent", "--check", "--config", h.service.Config).run(); r.code != codeOK || !strings.Contains(r.stderr, cause) {
 			t.Errorf("--check: got %+v, want a warning", r)
 		}
+		h.restarting = true
 		if got := h.enroll("join", server.joinLine()); !got.Ready || got.ClusterID != clusterID {
 			t.Errorf("second join: got %+v", got)
 		}

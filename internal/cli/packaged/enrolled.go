@@ -3,6 +3,8 @@ package packaged
 import (
 	"os"
 	"strings"
+
+	"github.com/meshkv/meshkv/internal/base/durable"
 )
 
 // enrolledText is only for people. Programs check that the file exists.
@@ -25,5 +27,5 @@ func (s Service) MarkEnrolled() error {
 	if s.Enrolled() {
 		return nil
 	}
-	return os.WriteFile(s.EnrolledFile(), []byte(enrolledText), 0o644)
+	return durable.ReplaceFile(s.EnrolledFile(), []byte(enrolledText))
 }

@@ -97,6 +97,12 @@ func (u Unit) Failed() bool { return u["ActiveState"] == "failed" || u["SubState
 // Status returns what the agent last reported to systemd: why it failed, or what it waits for.
 func (u Unit) Status() string { return u["StatusText"] }
 
+// Stop stops the unit, and leaves it enabled.
+func (s Service) Stop(ctx context.Context) error {
+	_, err := s.Systemctl(ctx, "stop", unitName)
+	return err
+}
+
 // Start enables and starts the unit. It returns once the agent serves, or has failed.
 func (s Service) Start(ctx context.Context) error {
 	_, err := s.Systemctl(ctx, "enable", "--now", unitName)
