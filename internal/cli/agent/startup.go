@@ -112,8 +112,8 @@ func (s *Settings) checkStillEnrolled(enrolledFile string) error {
 		return nil
 	}
 	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; mount its disk. "+
-		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server), or 'meshkv init' if no server is left. "+
-		"To run an unsecured node instead, delete %s", s.DataDir, enrolledFile)
+		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server). "+
+		"If no server is left, run 'meshkv init --authority FILE' on one host, and restore a backup. To run an unsecured node instead, delete %s", s.DataDir, enrolledFile)
 }
 
 // EnrollmentStatus describes what an agent with a join token waits for at its first start. It

@@ -189,10 +189,11 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 		return &usererr.Error{Text: "an agent other than meshkv.service uses " + s.DataDir + "; stop that agent, and repeat this command", Cause: client.ErrConflict}
 	}
 	// Such a service keeps restarting, and would start while the enrollment is incomplete.
-	if unit != nil && !running && a.service.Enrolled() && s.LostCertificate() {
+	if unit.Activating() && !running && a.service.Enrolled() && s.LostCertificate() {
 		if err := a.service.Stop(ctx); err != nil {
 			return err
 		}
+		fmt.Fprintln(a.stderr, "stopped meshkv.service, which has no certificate; if this command fails, the service stays stopped until 'systemctl start meshkv'")
 	}
 
 	progress := newStatusLine(a.stderr)

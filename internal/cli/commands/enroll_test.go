@@ -60,6 +60,9 @@ func (h *packagedHost) systemctl(_ context.Context, args ...string) (string, err
 		if h.running {
 			text = "MainPID=1\n"
 		}
+		if h.restarting {
+			text += "ActiveState=activating\n"
+		}
 		if h.enabled {
 			text += "UnitFileState=enabled\n"
 		}
@@ -73,6 +76,9 @@ func (h *packagedHost) systemctl(_ context.Context, args ...string) (string, err
 			return "", errors.New("the job failed")
 		}
 	case "stop meshkv.service":
+		if h.running {
+			h.t.Error("the running service was stopped")
+		}
 		h.restarting = false
 	case "daemon-reload":
 	default:
@@ -175,6 +181,11 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 			t.Errorf("--check: got %+v, want a warning", r)
 		}
 		h.restarting = true
+		token, _, _ := strings.Cut(server.joinLine(), "@")
+		if r := h.command("join", token+"@"+bed.deadAddr(), "--timeout", "5s").run(); r.code == codeOK || !strings.Contains(r.stderr, "systemctl start meshkv") {
+			t.Errorf("failed join: got %+v, want a notice that the service is stopped", r)
+		}
+		h.restarting = true
 		if got := h.enroll("join", server.joinLine()); !got.Ready || got.ClusterID != clusterID {
 			t.Errorf("second join: got %+v", got)
 		}
@@ -191,6 +202,19 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 		}
 		h.flags = service
 		h.start()
+	})
+}
+
+// The configuration file may name a data directory that the running agent does not use yet.
+func TestFailedJoinLeavesServiceRunning(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		h := bed.newPackagedHost("db-1")
+		token, _, _ := strings.Cut(h.enroll("init").MemberJoin, "@")
+		h.dir = t.TempDir()
+		h.configure("")
+		if r := h.command("join", token+"@"+bed.deadAddr(), "--timeout", "5s").run(); r.code == codeOK || strings.Contains(r.stderr, "stopped") {
+			t.Errorf("got %+v", r)
+		}
 	})
 }
 

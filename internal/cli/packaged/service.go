@@ -90,6 +90,9 @@ func (u Unit) Enabled() bool { return u["UnitFileState"] == "enabled" }
 // Running reports whether the unit has a process.
 func (u Unit) Running() bool { return u["MainPID"] != "0" }
 
+// Activating reports whether the agent is starting, or systemd is about to restart it.
+func (u Unit) Activating() bool { return u["ActiveState"] == "activating" }
+
 // Failed reports whether the agent has exited with an error, even if systemd is about
 // to restart it.
 func (u Unit) Failed() bool { return u["ActiveState"] == "failed" || u["SubState"] == "auto-restart" }
