@@ -97,6 +97,11 @@ func TestRebootWithEmptyDisk(t *testing.T) {
 	h.await(unitStatus, "was a member of a secured cluster")
 	h.run("meshkv join " + s.hosts[0].run("meshkv join-token --server -o raw"))
 	s.expectWhole("one")
+
+	// A host that is removed as in the tutorial may become an unsecured node on purpose.
+	h.run("systemctl disable --now meshkv; find /var/lib/meshkv -mindepth 1 -delete")
+	h.run("systemctl enable --now meshkv; meshkv put scratch/key value")
+	h.run("test ! -e /var/lib/meshkv/security/node.pem")
 }
 
 func TestUpgradeFromReleasedPackage(t *testing.T) {

@@ -40,7 +40,7 @@ if [ "$1" = purge ]; then
 			rm -rf $dir
 		fi
 	done
-	rm -f /etc/meshkv.toml /etc/meshkv.enrolled /etc/systemd/system/meshkv.service.d/data-dir.conf
+	rm -f /etc/meshkv.toml /etc/systemd/system/meshkv.service.d/data-dir.conf
 	rmdir /etc/systemd/system/meshkv.service.d 2>/dev/null || true # unless the administrator has files there
 	if [ -d /var/lib/meshkv-backup ]; then
 		chown -R root:root /var/lib/meshkv-backup

@@ -41,9 +41,9 @@ type Options struct {
 	Config *Config
 	// DefaultDataDir is used if Settings.DataDir is empty.
 	DefaultDataDir string
-	// EnrolledFile, if not empty, is the path of an existing file that shows that the node has been
-	// a member of a secured cluster. The agent then refuses to lose its security unintentionally.
-	EnrolledFile string
+	// Enrolled means that the agent runs the node of meshkv.service, and that this node is a member
+	// of a secured cluster. The agent then refuses to lose its security unintentionally.
+	Enrolled bool
 	// Log receives the log. Default: discard.
 	Log io.Writer
 	// QuietIfSecured raises the log level to warn if the node is secured. Set it if the
@@ -122,7 +122,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := cmp.Or(s.validate(o.DefaultDataDir)...); err != nil {
 		return nil, err
 	}
-	if err := s.checkStillEnrolled(o.EnrolledFile); err != nil {
+	if err := s.checkStillEnrolled(o.Enrolled); err != nil {
 		return nil, err
 	}
 	for _, warning := range append(exposedSecrets(c.path, s), s.joinWarnings()...) {

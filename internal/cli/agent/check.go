@@ -29,7 +29,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	}
 	errs = append(errs, s.validate(o.DefaultDataDir)...)
 	warnings = append(exposedSecrets(configPath, s), s.joinWarnings()...)
-	if err := s.checkStillEnrolled(o.EnrolledFile); err != nil { // only a warning, because playbooks check the settings before "meshkv join"
+	if err := s.checkStillEnrolled(o.Enrolled); err != nil { // only a warning, because playbooks check the settings before "meshkv join"
 		warnings = append(warnings, err.Error())
 	}
 	if fromFiles, err := s.readServiceFiles(atStart); err != nil {

@@ -97,23 +97,23 @@ func LacksCertificate(dir string) bool {
 	return HasNode(dir) && errors.Is(err, fs.ErrNotExist)
 }
 
-// LostCertificate reports whether a node that has been a member of a secured cluster would start
-// unsecured: it has no certificate, cannot obtain one, and does not have --insecure. It returns
-// false if the caller may not read the data directory.
-func (s *Settings) LostCertificate() bool {
+// DefaultsToUnsecured reports whether the node would start unsecured without being told to: it has
+// no certificate, cannot obtain one, and does not have --insecure. It returns false if the caller
+// may not read the data directory.
+func (s *Settings) DefaultsToUnsecured() bool {
 	_, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem"))
 	return errors.Is(err, fs.ErrNotExist) && s.Durability != "memory" && !s.Insecure && !s.secured()
 }
 
 // checkStillEnrolled keeps a former member of a secured cluster from creating an empty, unsecured
-// cluster, whose answers its clients would trust. See [Options.EnrolledFile].
-func (s *Settings) checkStillEnrolled(enrolledFile string) error {
-	if enrolledFile == "" || !s.LostCertificate() {
+// cluster, whose answers its clients would trust. See [Options.Enrolled].
+func (s *Settings) checkStillEnrolled(enrolled bool) error {
+	if !enrolled || !s.DefaultsToUnsecured() {
 		return nil
 	}
 	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; mount its disk. "+
 		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server). "+
-		"If no server is left, run 'meshkv init --authority FILE' on one host, and restore a backup. To run an unsecured node instead, delete %s", s.DataDir, enrolledFile)
+		"If no server is left, run 'meshkv init --authority FILE' on one host, and restore a backup. To allow an unsecured node instead, run 'systemctl reenable meshkv'", s.DataDir)
 }
 
 // EnrollmentStatus describes what an agent with a join token waits for at its first start. It

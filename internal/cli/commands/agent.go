@@ -113,10 +113,9 @@ func (a *app) agentOptions(cmd *cobra.Command, s agent.Settings) agent.Options {
 		s.Bind = ""
 	}
 	o := agent.Options{Settings: s, DefaultDataDir: a.dataDir, LookupEnv: a.env, System: a.sys}
-	// Supervisors pass --config. Without it, "meshkv agent" may still create an unsecured node in the service's directory.
-	if config := cmd.Flags().Lookup("config"); config.Changed && a.service.Enrolled() && runsServiceNode(a.service, config.Value.String(), s.DataDir, a.dataDir) {
-		o.EnrolledFile = a.service.EnrolledFile()
-	}
+	// The unit passes --config. Without it, "meshkv agent" may still create an unsecured node in the service's directory.
+	config := cmd.Flags().Lookup("config")
+	o.Enrolled = config.Changed && a.service.Enrolled() && runsServiceNode(a.service, config.Value.String(), s.DataDir, a.dataDir)
 	return o
 }
 

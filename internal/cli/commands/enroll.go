@@ -188,8 +188,8 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	if running && unit != nil && !unit.Running() {
 		return &usererr.Error{Text: "an agent other than meshkv.service uses " + s.DataDir + "; stop that agent, and repeat this command", Cause: client.ErrConflict}
 	}
-	// Such a service keeps restarting, and would start while the enrollment is incomplete.
-	if unit.Activating() && !running && a.service.Enrolled() && s.LostCertificate() {
+	// A service that has lost its certificate keeps restarting, and would start while the enrollment is incomplete.
+	if unit.Activating() && !running && a.service.Enrolled() && s.DefaultsToUnsecured() {
 		if err := a.service.Stop(ctx); err != nil {
 			return err
 		}
@@ -207,11 +207,6 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 		return usererr.Advised(fmt.Errorf("%w; run 'systemctl stop meshkv', and repeat this command", err))
 	} else if err != nil {
 		return err
-	}
-	if a.service.HasConfig() {
-		if err := a.service.MarkEnrolled(); err != nil {
-			fmt.Fprintf(progress, "warning: %v; until %s exists, the service starts as an unsecured node if it loses its data directory\n", err, a.service.EnrolledFile())
-		}
 	}
 	res := enrollResult{Name: e.Name, ClusterID: e.ClusterID, Server: e.Server, Changed: e.New, Archive: e.Archive, enrolled: e.New}
 	running = running && node.InUse(s.DataDir) // an agent that had just left has exited by now
@@ -332,6 +327,9 @@ func (a *app) startService(ctx context.Context, unit packaged.Unit, s agent.Sett
 	progress.show("starting meshkv.service")
 	if err := a.service.Start(ctx); err != nil {
 		return a.serviceError(ctx, err)
+	}
+	if err := a.service.MarkEnrolled(unit); err != nil {
+		fmt.Fprintf(progress, "warning: %v; fix that and repeat this command, or the service starts as an unsecured node if it loses its data directory\n", err)
 	}
 	return nil
 }

@@ -66,7 +66,7 @@ func (h *packagedHost) systemctl(_ context.Context, args ...string) (string, err
 		if h.enabled {
 			text += "UnitFileState=enabled\n"
 		}
-		return text + h.properties + string(dropIn), nil
+		return text + "FragmentPath=/usr/lib/systemd/system/meshkv.service\n" + h.properties + string(dropIn), nil
 	case "enable --now meshkv.service":
 		if h.restarting {
 			return "", errors.New("systemd may have started the agent during its enrollment")
@@ -197,7 +197,7 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 			h.start()
 		}
 		wipe()
-		if err := os.Remove(h.service.EnrolledFile()); err != nil {
+		if err := os.Remove(h.service.EnrolledLink()); err != nil { // as "systemctl disable" does
 			t.Fatal(err)
 		}
 		h.flags = service

@@ -301,10 +301,6 @@ func (r *reader) shell(h *readerHost, s manual.Step, args []string) {
 		h.stopIfRunning()
 	case line == "find /var/lib/meshkv -mindepth 1 -delete":
 		h.sys.machine.Disk.Wipe()
-	case line == "rm /etc/meshkv.enrolled":
-		if err := os.Remove(h.service.EnrolledFile()); err != nil {
-			r.t.Fatalf("%s: %v", s, err)
-		}
 	case line == "install bin/meshkv /usr/bin/meshkv":
 		// A test bed has only one version. Package jepsen/upgrade tests real upgrades.
 	case args[0] == "cp":
