@@ -87,14 +87,14 @@ func TestRebootAndPowerLoss(t *testing.T) {
 	s.expectWhole("two")
 }
 
-// The service keeps restarting without its data directory, until "meshkv join" replaces the server.
+// The service stays down without its data directory, until "meshkv join" replaces the server.
 func TestRebootWithEmptyDisk(t *testing.T) {
 	s := newCluster(t)
 	s.write("one")
 	h := s.hosts[2]
 	h.run("systemctl stop meshkv; find /var/lib/meshkv -mindepth 1 -delete")
 	h.reboot()
-	h.await(unitStatus, "was a member of a secured cluster")
+	h.await(unitState+"; "+unitStatus, `^failed\s.*was a member of a secured cluster`)
 	h.run("meshkv join " + s.hosts[0].run("meshkv join-token --server -o raw"))
 	s.expectWhole("one")
 

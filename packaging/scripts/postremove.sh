@@ -41,6 +41,7 @@ if [ "$1" = purge ]; then
 		fi
 	done
 	rm -f /etc/meshkv.toml /etc/systemd/system/meshkv.service.d/data-dir.conf
+	rm -rf /etc/systemd/system/meshkv-enrolled.target.wants # "systemctl disable" skips a masked unit
 	rmdir /etc/systemd/system/meshkv.service.d 2>/dev/null || true # unless the administrator has files there
 	if [ -d /var/lib/meshkv-backup ]; then
 		chown -R root:root /var/lib/meshkv-backup

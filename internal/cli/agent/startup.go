@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/setting"
@@ -97,23 +98,22 @@ func LacksCertificate(dir string) bool {
 	return HasNode(dir) && errors.Is(err, fs.ErrNotExist)
 }
 
-// DefaultsToUnsecured reports whether the node would start unsecured without being told to: it has
-// no certificate, cannot obtain one, and does not have --insecure. It returns false if the caller
-// may not read the data directory.
-func (s *Settings) DefaultsToUnsecured() bool {
-	_, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem"))
-	return errors.Is(err, fs.ErrNotExist) && s.Durability != "memory" && !s.Insecure && !s.secured()
-}
-
 // checkStillEnrolled keeps a former member of a secured cluster from creating an empty, unsecured
 // cluster, whose answers its clients would trust. See [Options.Enrolled].
+//
+// The error is a conflict, after which systemd does not restart the agent. Otherwise the next
+// restart after "systemctl disable" would create that cluster.
 func (s *Settings) checkStillEnrolled(enrolled bool) error {
-	if !enrolled || !s.DefaultsToUnsecured() {
+	if !enrolled || s.Durability == "memory" || s.Insecure || s.secured() {
 		return nil
 	}
-	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; mount its disk. "+
-		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server). "+
-		"If no server is left, run 'meshkv init --authority FILE' on one host, and restore a backup. To allow an unsecured node instead, run 'systemctl reenable meshkv'", s.DataDir)
+	if _, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem")); !errors.Is(err, fs.ErrNotExist) {
+		return nil // the node reports a directory that it cannot read
+	}
+	text := "the agent cannot start: this host was a member of a secured cluster, but " + s.DataDir + " has no certificate; mount its disk, and run 'systemctl start meshkv'. " +
+		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server). " +
+		"If no server is left, run 'meshkv init --authority FILE' on one host, and restore a backup. To allow an unsecured node instead, run 'systemctl reenable meshkv'"
+	return usererr.Advised(&usererr.Error{Text: text, Cause: client.ErrConflict})
 }
 
 // EnrollmentStatus describes what an agent with a join token waits for at its first start. It

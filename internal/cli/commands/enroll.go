@@ -188,13 +188,6 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	if running && unit != nil && !unit.Running() {
 		return &usererr.Error{Text: "an agent other than meshkv.service uses " + s.DataDir + "; stop that agent, and repeat this command", Cause: client.ErrConflict}
 	}
-	// A service that has lost its certificate keeps restarting, and would start while the enrollment is incomplete.
-	if unit.Activating() && !running && a.service.Enrolled() && s.DefaultsToUnsecured() {
-		if err := a.service.Stop(ctx); err != nil {
-			return err
-		}
-		fmt.Fprintln(a.stderr, "stopped meshkv.service, which has no certificate; if this command fails, the service stays stopped until 'systemctl start meshkv'")
-	}
 
 	progress := newStatusLine(a.stderr)
 	defer progress.show("")
@@ -324,12 +317,15 @@ func (a *app) startService(ctx context.Context, unit packaged.Unit, s agent.Sett
 			return usererr.Advised(usererr.Usagef("the node is enrolled, but its service cannot start with %s: %w; then repeat this command", a.service.Config, err))
 		}
 	}
-	progress.show("starting meshkv.service")
-	if err := a.service.Start(ctx); err != nil {
-		return a.serviceError(ctx, err)
+	if err := a.service.Enable(ctx); err != nil {
+		return err
 	}
 	if err := a.service.MarkEnrolled(unit); err != nil {
 		fmt.Fprintf(progress, "warning: %v; fix that and repeat this command, or the service starts as an unsecured node if it loses its data directory\n", err)
+	}
+	progress.show("starting meshkv.service")
+	if err := a.service.Start(ctx); err != nil {
+		return a.serviceError(ctx, err)
 	}
 	return nil
 }

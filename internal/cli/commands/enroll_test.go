@@ -25,7 +25,6 @@ import (
 type packagedHost struct {
 	*testAgent
 	enabled, running bool
-	restarting       bool   // the agent has failed, and systemd may start it at any moment
 	properties       string // further lines of "systemctl show"
 }
 
@@ -60,26 +59,16 @@ func (h *packagedHost) systemctl(_ context.Context, args ...string) (string, err
 		if h.running {
 			text = "MainPID=1\n"
 		}
-		if h.restarting {
-			text += "ActiveState=activating\n"
-		}
 		if h.enabled {
 			text += "UnitFileState=enabled\n"
 		}
 		return text + "FragmentPath=/usr/lib/systemd/system/meshkv.service\n" + h.properties + string(dropIn), nil
-	case "enable --now meshkv.service":
-		if h.restarting {
-			return "", errors.New("systemd may have started the agent during its enrollment")
-		}
+	case "enable meshkv.service":
 		h.enabled = true
+	case "start meshkv.service":
 		if h.running = h.running || h.tryStart(); !h.running {
 			return "", errors.New("the job failed")
 		}
-	case "stop meshkv.service":
-		if h.running {
-			h.t.Error("the running service was stopped")
-		}
-		h.restarting = false
 	case "daemon-reload":
 	default:
 		return "", fmt.Errorf("the test cannot imitate systemctl %s", line)
@@ -152,6 +141,9 @@ func TestJoinWithoutSystemd(t *testing.T) {
 		if !got.Changed || got.Ready || got.Server || !strings.HasSuffix(got.Run, "meshkv agent --config "+h.service.Config) {
 			t.Fatalf("got %+v", got)
 		}
+		if h.service.Enrolled() {
+			t.Error("the host is marked as enrolled, and has no systemctl that removes the mark")
+		}
 		server.stop()
 		h.start()
 		if r := h.command("wait", "--timeout", "30s").run(); r.code != codeTimeout {
@@ -174,18 +166,12 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 		const cause = "was a member of a secured cluster"
 		clusterID := h.enroll("join", server.joinLine()).ClusterID
 		wipe()
-		if h.tryStart() || h.exitCode() != codeUsage || !strings.Contains(h.log.String(), cause) {
+		if h.tryStart() || h.exitCode() != codeConflict || !strings.Contains(h.log.String(), cause) {
 			t.Fatalf("the service did not refuse to start:\n%s", h.log.String())
 		}
 		if r := h.command("agent", "--check", "--config", h.service.Config).run(); r.code != codeOK || !strings.Contains(r.stderr, cause) {
 			t.Errorf("--check: got %+v, want a warning", r)
 		}
-		h.restarting = true
-		token, _, _ := strings.Cut(server.joinLine(), "@")
-		if r := h.command("join", token+"@"+bed.deadAddr(), "--timeout", "5s").run(); r.code == codeOK || !strings.Contains(r.stderr, "systemctl start meshkv") {
-			t.Errorf("failed join: got %+v, want a notice that the service is stopped", r)
-		}
-		h.restarting = true
 		if got := h.enroll("join", server.joinLine()); !got.Ready || got.ClusterID != clusterID {
 			t.Errorf("second join: got %+v", got)
 		}
@@ -205,15 +191,13 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 	})
 }
 
-// The configuration file may name a data directory that the running agent does not use yet.
-func TestFailedJoinLeavesServiceRunning(t *testing.T) {
+// systemd keeps restarting a service whose first start has failed, and the operator need not repeat the command.
+func TestFailedStartLeavesServiceEnrolled(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		h := bed.newPackagedHost("db-1")
-		token, _, _ := strings.Cut(h.enroll("init").MemberJoin, "@")
-		h.dir = t.TempDir()
-		h.configure("")
-		if r := h.command("join", token+"@"+bed.deadAddr(), "--timeout", "5s").run(); r.code == codeOK || strings.Contains(r.stderr, "stopped") {
-			t.Errorf("got %+v", r)
+		h.flags = []string{"--no-such-flag"}
+		if r := h.command("init").run(); r.code == codeOK || !h.service.Enrolled() {
+			t.Errorf("enrolled: %v, after %+v", h.service.Enrolled(), r)
 		}
 	})
 }

@@ -90,9 +90,6 @@ func (u Unit) Enabled() bool { return u["UnitFileState"] == "enabled" }
 // Running reports whether the unit has a process.
 func (u Unit) Running() bool { return u["MainPID"] != "0" }
 
-// Activating reports whether the agent is starting, or systemd is about to restart it.
-func (u Unit) Activating() bool { return u["ActiveState"] == "activating" }
-
 // Failed reports whether the agent has exited with an error, even if systemd is about
 // to restart it.
 func (u Unit) Failed() bool { return u["ActiveState"] == "failed" || u["SubState"] == "auto-restart" }
@@ -100,14 +97,14 @@ func (u Unit) Failed() bool { return u["ActiveState"] == "failed" || u["SubState
 // Status returns what the agent last reported to systemd: why it failed, or what it waits for.
 func (u Unit) Status() string { return u["StatusText"] }
 
-// Stop stops the unit, and leaves it enabled.
-func (s Service) Stop(ctx context.Context) error {
-	_, err := s.Systemctl(ctx, "stop", unitName)
+// Enable makes the unit start at boot.
+func (s Service) Enable(ctx context.Context) error {
+	_, err := s.Systemctl(ctx, "enable", unitName)
 	return err
 }
 
-// Start enables and starts the unit. It returns once the agent serves, or has failed.
+// Start starts the unit. It returns once the agent serves, or has failed.
 func (s Service) Start(ctx context.Context) error {
-	_, err := s.Systemctl(ctx, "enable", "--now", unitName)
+	_, err := s.Systemctl(ctx, "start", unitName)
 	return err
 }
