@@ -100,9 +100,6 @@ func LacksCertificate(dir string) bool {
 
 // checkStillEnrolled keeps a former member of a secured cluster from creating an empty, unsecured
 // cluster, whose answers its clients would trust. See [Options.Enrolled].
-//
-// The error is a conflict, after which systemd does not restart the agent. Otherwise the next
-// restart after "systemctl disable" would create that cluster.
 func (s *Settings) checkStillEnrolled(enrolled bool) error {
 	if !enrolled || s.Durability == "memory" || s.Insecure || s.secured() {
 		return nil
@@ -110,10 +107,20 @@ func (s *Settings) checkStillEnrolled(enrolled bool) error {
 	if _, err := os.Stat(filepath.Join(s.DataDir, securityDir, "node.pem")); !errors.Is(err, fs.ErrNotExist) {
 		return nil // the node reports a directory that it cannot read
 	}
-	text := "the agent cannot start: this host was a member of a secured cluster, but " + s.DataDir + " has no certificate; mount its disk, and run 'systemctl start meshkv'. " +
-		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server). " +
-		"If no server is left, run 'meshkv init --authority FILE' on one host, and restore a backup. To allow an unsecured node instead, run 'systemctl reenable meshkv'"
-	return usererr.Advised(&usererr.Error{Text: text, Cause: client.ErrConflict})
+	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; mount its disk, and run 'systemctl start meshkv'. "+
+		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server). "+
+		"If no server is left, run 'meshkv init --authority FILE' on one host, and restore a backup. "+
+		"To run an unsecured node instead, run 'systemctl reenable meshkv', and start the service", s.DataDir)
+}
+
+// stayDownIfStartable turns the refusal of [Settings.checkStillEnrolled] into a conflict, after which
+// systemd does not restart the agent. A restart after "systemctl disable" would create an unsecured
+// cluster. If the settings rule that out, restarts are harmless, and find a disk that is mounted late.
+func (o Options) stayDownIfStartable(ctx context.Context, refusal error) error {
+	if _, errs := Check(ctx, o, ""); len(errs) > 0 {
+		return refusal
+	}
+	return usererr.Advised(&usererr.Error{Text: refusal.Error(), Cause: client.ErrConflict})
 }
 
 // EnrollmentStatus describes what an agent with a join token waits for at its first start. It

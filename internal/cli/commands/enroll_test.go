@@ -169,6 +169,12 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 		if h.tryStart() || h.exitCode() != codeConflict || !strings.Contains(h.log.String(), cause) {
 			t.Fatalf("the service did not refuse to start:\n%s", h.log.String())
 		}
+		service := h.flags
+		h.flags = slices.Concat(service, []string{"--dns", "192.0.2.1:8600"}) // only a secured node may listen there
+		if h.tryStart() || h.exitCode() != codeUsage || !strings.Contains(h.log.String(), cause) {
+			t.Fatalf("the service did not exit with a code that systemd retries:\n%s", h.log.String())
+		}
+		h.flags = service
 		if r := h.command("agent", "--check", "--config", h.service.Config).run(); r.code != codeOK || !strings.Contains(r.stderr, cause) {
 			t.Errorf("--check: got %+v, want a warning", r)
 		}
@@ -176,7 +182,6 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 			t.Errorf("second join: got %+v", got)
 		}
 
-		service := h.flags
 		for _, flags := range [][]string{{"--join", server.joinLine()}, {"--insecure"}, {"--data-dir", t.TempDir()}} {
 			wipe()
 			h.flags = slices.Concat(service, flags)
