@@ -115,7 +115,7 @@ func (s *Settings) checkStillEnrolled(enrolled bool) error {
 
 // stayDownIfStartable turns the refusal of [Settings.checkStillEnrolled] into a conflict, after which
 // systemd does not restart the agent. A restart after "systemctl disable" would create an unsecured
-// cluster. If the settings rule that out, restarts are harmless, and find a disk that is mounted late.
+// cluster. An agent that has other errors too is restarted as usual, and so finds a disk that is mounted late.
 func (o Options) stayDownIfStartable(ctx context.Context, refusal error) error {
 	if _, errs := Check(ctx, o, ""); len(errs) > 0 {
 		return refusal
