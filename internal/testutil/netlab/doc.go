@@ -5,6 +5,6 @@
 // switch can partition them and count the dropped packets.
 //
 // The package never reconfigures the caller's own namespace, apart from creating named
-// namespaces under /run/netns. Every link is created directly inside the namespaces
-// that it connects. It requires root.
+// namespaces under /run/netns, as "ip netns" does. Every link is created directly inside the
+// namespaces that it connects. It requires root.
 package netlab

@@ -31,6 +31,9 @@ type Namespace struct{ Name string }
 // error matches os.ErrExist.
 func (n Namespace) Create() error {
 	err := onOwnThread(func() error {
+		if err := mountNamespaceDir(); err != nil {
+			return fmt.Errorf("mount %s: %w", namespaceDir, err)
+		}
 		h, err := netns.NewNamed(n.Name)
 		if err != nil {
 			return err
@@ -52,6 +55,30 @@ func (n Namespace) Create() error {
 		return fmt.Errorf("create namespace %s: %w", n.Name, err)
 	}
 	return nil
+}
+
+// mountNamespaceDir makes namespaceDir a shared mount point. Otherwise "ip netns add" would do that
+// later, and its mount would cover those of our namespaces, which could then never be deleted.
+func mountNamespaceDir() error {
+	if err := os.MkdirAll(namespaceDir, 0o755); err != nil {
+		return err
+	}
+	dir, err := os.Open(namespaceDir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil { // ip takes the same lock
+		return err
+	}
+	share := func() error { return unix.Mount("", namespaceDir, "", unix.MS_SHARED|unix.MS_REC, "") }
+	if err := share(); !errors.Is(err, unix.EINVAL) { // EINVAL: not a mount point
+		return err
+	}
+	if err := unix.Mount(namespaceDir, namespaceDir, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
+		return err
+	}
+	return share()
 }
 
 // Delete removes the namespace's name. The kernel destroys the namespace and its links

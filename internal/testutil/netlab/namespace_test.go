@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"testing"
 	"time"
 )
@@ -122,5 +123,30 @@ func TestSwitch(t *testing.T) {
 	}
 	if err := Unplug(b, "eth0"); err != nil {
 		t.Errorf("a second Unplug: %v", err)
+	}
+}
+
+// The first "ip netns add" after a boot mounts the directory of the names, unless it is a mount point already.
+func TestDeleteAfterFirstUseOfIPNetns(t *testing.T) {
+	needNamespaces(t)
+	run := func(name string, args ...string) {
+		t.Helper()
+		if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", name, err, out)
+		}
+	}
+	const childEnv = "MESH_NETLAB_EMPTY_RUN"
+	if os.Getenv(childEnv) == "" {
+		t.Setenv(childEnv, "1")
+		run("unshare", "--mount", "sh", "-ec", `mount -t tmpfs tmpfs /run; exec "$0" -test.run "$1"`, os.Args[0], t.Name())
+		return
+	}
+	n := Namespace{"ours"}
+	if err := n.Create(); err != nil {
+		t.Fatal(err)
+	}
+	run("ip", "netns", "add", "theirs")
+	if err := n.Delete(); err != nil {
+		t.Error(err)
 	}
 }
