@@ -6,11 +6,12 @@ import (
 	"go/types"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 var (
 	// searchFunc matches the functions of packages strings and bytes, and the methods of a regular expression, that search text.
-	searchFunc = regexp.MustCompile(`^(strings|bytes)\.(Contains|Count|Cut|Equal|Has|Index|LastIndex|Replace|Split|TrimPrefix|TrimSuffix)\w*$|\.(Match|Find|ReplaceAll)\w*String\w*$`)
+	searchFunc = regexp.MustCompile(`^(strings|bytes)\.(Contains|Count|Cut|Equal|Fields|Has|Index|LastIndex|Replace|Split|TrimPrefix|TrimSuffix)\w*$|\.(Match|Find|ReplaceAll)\w*String\w*$`)
 	// convertFunc matches the functions that return their argument's text in another form.
 	convertFunc = regexp.MustCompile(`^(strings\.(ToLower|ToUpper|TrimSpace)|display\.(OneLine|Printable)|\[\]byte|fmt\.Sprint[fl]?n?)$`)
 	errorName   = regexp.MustCompile(`^err$|Err$`)
@@ -23,10 +24,21 @@ type variable struct {
 }
 
 // A textFlow finds the expressions of one file that hold the text of an error. It works without types. It follows
-// the text through variables, and through the parameters and results of the file's functions, but not of methods.
+// the text through variables, and through the parameters and results of the file's functions and methods.
 type textFlow struct {
-	funcs map[string]*ast.FuncDecl
+	funcs []*ast.FuncDecl
 	texts map[variable]bool
+}
+
+// callees returns the function of the file that call names, or all of the file's methods with that name.
+func (f textFlow) callees(call *ast.CallExpr) (found []*ast.FuncDecl) {
+	name := types.ExprString(call.Fun)
+	for _, fn := range f.funcs {
+		if fn.Recv == nil && fn.Name.Name == name || fn.Recv != nil && strings.HasSuffix(name, "."+fn.Name.Name) {
+			found = append(found, fn)
+		}
+	}
+	return found
 }
 
 // isText reports whether e, which is a part of decl, is the text of an error.
@@ -37,13 +49,13 @@ func (f textFlow) isText(decl ast.Decl, e ast.Expr) bool {
 	case *ast.BinaryExpr:
 		return e.Op == token.ADD && (f.isText(decl, e.X) || f.isText(decl, e.Y))
 	case *ast.CallExpr:
-		name := types.ExprString(e.Fun)
-		if convertFunc.MatchString(name) {
+		if convertFunc.MatchString(types.ExprString(e.Fun)) {
 			return slices.ContainsFunc(e.Args, func(arg ast.Expr) bool {
 				return f.isText(decl, arg) || errorName.MatchString(types.ExprString(arg))
 			})
 		}
-		return callsMethod(e, "Error") || f.texts[variable{f.funcs[name], "return"}]
+		returnsText := func(fn *ast.FuncDecl) bool { return f.texts[variable{fn, "return"}] }
+		return callsMethod(e, "Error") || slices.ContainsFunc(f.callees(e), returnsText)
 	}
 	return false
 }
@@ -67,16 +79,14 @@ func (f textFlow) follow(decl ast.Decl) {
 				pass(n.Results[0], variable{decl, "return"})
 			}
 		case *ast.CallExpr:
-			callee := f.funcs[types.ExprString(n.Fun)]
-			if callee == nil {
-				continue
-			}
-			var params []*ast.Ident
-			for _, field := range callee.Type.Params.List {
-				params = append(params, field.Names...)
-			}
-			for i := range min(len(params), len(n.Args)) {
-				pass(n.Args[i], variable{callee, params[i].Name})
+			for _, callee := range f.callees(n) {
+				var params []*ast.Ident
+				for _, field := range callee.Type.Params.List {
+					params = append(params, field.Names...)
+				}
+				for i := range min(len(params), len(n.Args)) {
+					pass(n.Args[i], variable{callee, params[i].Name})
+				}
 			}
 		}
 	}
@@ -109,10 +119,10 @@ func (f textFlow) uses(decl ast.Decl) (found []span) {
 
 // errorTextUses returns the places in file that search or compare the text of an error.
 func errorTextUses(file *ast.File) (found []span) {
-	f := textFlow{funcs: make(map[string]*ast.FuncDecl), texts: make(map[variable]bool)}
+	f := textFlow{texts: make(map[variable]bool)}
 	for _, decl := range file.Decls {
-		if fn, ok := decl.(*ast.FuncDecl); ok && fn.Recv == nil {
-			f.funcs[fn.Name.Name] = fn
+		if fn, ok := decl.(*ast.FuncDecl); ok {
+			f.funcs = append(f.funcs, fn)
 		}
 	}
 	for known := -1; known < len(f.texts); { // until a pass finds no further variable

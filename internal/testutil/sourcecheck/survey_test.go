@@ -51,6 +51,7 @@ func TestRules(t *testing.T) {
 		{`_ = strings.Contains(fmt.Sprint(err), "x")`, text},
 		{`s := strings.ToLower(err.Error()); _ = s == "x"`, text},
 		{`_ = re.MatchString(err.Error())`, text},
+		{`_ = strings.Fields(err.Error())`, text},
 		{`switch err.Error() {}`, text},
 		{`_ = strings.HasSuffix(display.OneLine(err.Error()), "x")`, text},
 
@@ -101,6 +102,8 @@ func TestErrorTextInWholeTree(t *testing.T) {
 		{"the one file", tree{errorTextFile: direct}, ""},
 		{"beside the one file", tree{"internal/base/oldmessage/more.go": direct}, "more.go:2"},
 		{"passed on", tree{"a.go": search + text + `var _ = search(1, text(err))`}, "a.go:2"},
+		{"passed to a method", tree{"a.go": `func (T) m(s string) { _ = s == "x" }; func f() { t.m(err.Error()) }`}, "a.go:2"},
+		{"returned by a method", tree{"a.go": `func (T) m() string { return err.Error() }; var _ = t.m() == "x"`}, "a.go:2"},
 		{"other text passed on", tree{"a.go": search + text + `var _ = search(len(text(err)), name)`}, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) { wantReport(t, c.files, c.files, c.want) })

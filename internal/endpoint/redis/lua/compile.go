@@ -70,7 +70,7 @@ func compile(source, digest string) (*prototype, error) {
 		chunk, err = parse.Parse(strings.NewReader(strings.ReplaceAll(source, "goto", "goto"+c.mark)), chunkName)
 	}
 	if err != nil {
-		return nil, errors.New(strings.Join(strings.Fields(c.unmark(err.Error())), " "))
+		return nil, c.syntaxError(err)
 	}
 	var proto *prototype
 	switch r := catch(func() { proto, _ = c.function(&ast.ParList{HasVargs: true}, chunk) }).(type) {
@@ -80,6 +80,19 @@ func compile(source, digest string) (*prototype, error) {
 		return nil, r.err
 	}
 	return proto, nil
+}
+
+// syntaxError formats an error of the parser on one line, and without the mark.
+func (c *compiler) syntaxError(err error) error {
+	e, ok := errors.AsType[*parse.Error](err)
+	switch {
+	case !ok:
+		return err
+	case e.Pos.Line == parse.EOF:
+		return fmt.Errorf("%s at EOF: %s", chunkName, e.Message)
+	}
+	token := strings.Join(strings.Fields(c.unmark(e.Token)), " ")
+	return fmt.Errorf("%s line:%d(column:%d) near '%s': %s", chunkName, e.Pos.Line, e.Pos.Column, token, e.Message)
 }
 
 func (c *compiler) unmark(text string) string { return strings.ReplaceAll(text, c.mark, "") }

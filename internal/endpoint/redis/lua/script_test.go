@@ -107,6 +107,17 @@ func TestSource(t *testing.T) {
 	}
 }
 
+func TestSyntaxErrors(t *testing.T) {
+	for source, want := range map[string]string{
+		"return (":              "user_script at EOF: syntax error",
+		"\nreturn )":            "user_script line:2(column:8) near ')': syntax error",
+		"return 1 'goto'":       "near 'goto': syntax error",
+		"return 1 [[one\ntwo]]": "near 'one two': syntax error",
+	} {
+		checkReply(t, source, "error: "+want, echo)
+	}
+}
+
 // The cache counts only the source of a script, so the compiled form must not be far larger.
 func TestCompiledScriptIsCompact(t *testing.T) {
 	const functions = 500
