@@ -123,7 +123,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 		return nil, err
 	}
 	if err := s.checkStillEnrolled(o.Enrolled); err != nil {
-		return nil, o.stayDownIfStartable(ctx, err)
+		return nil, o.stayDownIfStartable(ctx, s, err)
 	}
 	for _, warning := range append(exposedSecrets(c.path, s), s.joinWarnings()...) {
 		log.Warn(warning)

@@ -3,6 +3,7 @@ package agent
 import (
 	"bufio"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 	miekg "github.com/miekg/dns"
 
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
 )
@@ -202,4 +204,35 @@ func TestSandboxHint(t *testing.T) {
 	if got := withSandboxHint(2, strings.Repeat("x", 5000)); len(got) != 4096 || !strings.HasSuffix(got, sandboxHint) {
 		t.Errorf("got %d bytes that end in %q", len(got), got[len(got)-200:])
 	}
+}
+
+// lateDisk is a [System] that calls mount while the agent checks its settings.
+type lateDisk struct {
+	System
+	mount func()
+}
+
+func (sys lateDisk) Configure(cfg *node.Config) {
+	sys.mount()
+	sys.System.Configure(cfg)
+}
+
+// After a conflict, systemd would not restart the agent, although its data is back.
+func TestDiskAppearsWhileEnrolledAgentRefusesToStart(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		member := c.Form(nodetest.Shape{Servers: 1, Secured: true})[0]
+		member.Stop()
+		o, _ := virtualOptions(c)
+		s := &o.Settings
+		o.Enrolled, s.Name, s.Durability, s.DataDir = true, member.Name(), "async", t.TempDir()
+		o.System = lateDisk{o.System, func() {
+			if err := os.CopyFS(s.DataDir, os.DirFS(member.Config.DataDir)); err != nil {
+				t.Error(err)
+			}
+		}}
+		_, err := Start(t.Context(), o)
+		if _, ok := errors.AsType[*usererr.UsageError](err); !ok {
+			t.Errorf("got %T %v, want a usage error, which systemd retries", err, err)
+		}
+	})
 }

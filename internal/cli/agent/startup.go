@@ -116,9 +116,12 @@ func (s *Settings) checkStillEnrolled(enrolled bool) error {
 // stayDownIfStartable turns the refusal of [Settings.checkStillEnrolled] into a conflict, after which
 // systemd does not restart the agent. A restart after "systemctl disable" would create an unsecured
 // cluster. An agent that has other errors too is restarted as usual, and so finds a disk that is mounted late.
-func (o Options) stayDownIfStartable(ctx context.Context, refusal error) error {
+func (o Options) stayDownIfStartable(ctx context.Context, validated *Settings, refusal error) error {
 	if _, errs := Check(ctx, o, ""); len(errs) > 0 {
 		return refusal
+	}
+	if validated.checkStillEnrolled(o.Enrolled) == nil {
+		return refusal // the disk was mounted during Check, so a restart will succeed
 	}
 	return usererr.Advised(&usererr.Error{Text: refusal.Error(), Cause: client.ErrConflict})
 }
