@@ -24,6 +24,10 @@ type Output struct {
 // replace an earlier file.
 const IncompleteSuffix = ".incomplete"
 
+// BeforeEmptySuffix is appended to the name of the copy that is kept of a backup with keys,
+// if a backup without keys replaces it.
+const BeforeEmptySuffix = ".before-empty"
+
 // partialInfix is part of the name of a backup's temporary file.
 const partialInfix = ".partial-"
 
@@ -81,6 +85,33 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	}
 	_ = durable.SyncDir(filepath.Dir(name)) // best effort: the directory may be unreadable, and the contents are already synced
 	return diverted, nil
+}
+
+// keepIfHasKeys copies the file to name+BeforeEmptySuffix if it is a readable backup that has keys.
+// It follows symbolic links, and returns the path of the copy, if any.
+func keepIfHasKeys(name string) (kept string, err error) {
+	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() {
+		return "", nil
+	}
+	if name, err = resolveSymlinks(name); err != nil {
+		return "", err
+	}
+	f, err := os.Open(name)
+	if errors.Is(err, fs.ErrPermission) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	if earlier, err := Read(f); err != nil || earlier.Count.Keys == 0 {
+		return "", nil
+	}
+	kept = name + BeforeEmptySuffix
+	_, err = writeAtomically(kept, func(w io.Writer) (bool, error) {
+		_, err := io.Copy(w, f)
+		return true, err
+	})
+	return kept, err
 }
 
 // resolveSymlinks returns the path that name finally points to. Unlike

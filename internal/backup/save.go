@@ -41,7 +41,7 @@ type SaveOptions struct {
 }
 
 // Save writes a point-in-time snapshot of each keyspace to out. If out is a file, it
-// is replaced atomically.
+// is replaced atomically; see also [BeforeEmptySuffix].
 //
 // If only some keyspaces are unavailable, Save writes the others and returns both a
 // report and an error. Such an incomplete backup does not replace an existing file; it
@@ -98,11 +98,29 @@ func (j *saveJob) run(ctx context.Context, out Output) error {
 		return j.write(ctx, out.Writer, all)
 	}
 	diverted, err := writeAtomically(out.Path, func(w io.Writer) (complete bool, err error) {
-		err = j.write(ctx, w, all)
-		return len(j.report.Missing) == 0, err
+		if err := j.write(ctx, w, all); err != nil || len(j.report.Missing) > 0 {
+			return false, err
+		}
+		return true, j.keepEarlierIfEmpty(out.Path)
 	})
 	j.report.File = cmp.Or(diverted, j.report.File)
 	return err
+}
+
+// keepEarlierIfEmpty keeps a copy of the backup at path if the cluster has no keys. A backup
+// job may run at a rebuilt cluster before the operator has restored that file.
+func (j *saveJob) keepEarlierIfEmpty(path string) error {
+	if len(j.opts.Keyspaces) > 0 || j.report.Keys > 0 {
+		return nil
+	}
+	kept, err := keepIfHasKeys(path)
+	if err != nil {
+		return fmt.Errorf("the cluster has no keys, and the earlier backup cannot be copied before it is replaced: %w; move that file, or choose another name", err)
+	}
+	if kept != "" {
+		j.conn.Notef("warning: the cluster has no keys, so the earlier backup was kept as %s; restore that file, or delete it", display.Printable(kept))
+	}
+	return nil
 }
 
 // write saves the given keyspaces to w. An unavailable keyspace is recorded as missing,

@@ -322,3 +322,31 @@ func TestBackupKeepsLinks(t *testing.T) {
 		t.Errorf("into stdout: code %d, %v, stderr %q", code, err, &stderr)
 	}
 }
+
+// A backup job may run at a rebuilt cluster before the operator has restored the job's last file.
+func TestEmptyBackupKeepsEarlierOne(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		old, rebuilt := bed.startSecured("old").socket(), bed.startSecured("new").socket()
+		file := filepath.Join(t.TempDir(), "nightly.backup")
+		kept := file + backup.BeforeEmptySuffix
+		bed.must("wait", "--addr", old)
+		bed.must("put", "config/color", "blue", "--addr", old)
+		bed.must("keyspace", "create", "unused", "--addr", old)
+		bed.must("backup", file, "--addr", old)
+		bed.must("backup", file, "--keyspaces", "unused", "--addr", old)
+		bed.must("backup", file, "--addr", old)
+		bed.must("backup", file, "--addr", old)
+		if _, err := os.Stat(kept); !errors.Is(err, os.ErrNotExist) {
+			t.Fatalf("an ordinary backup has kept its predecessor: %v", err)
+		}
+		bed.must("wait", "--addr", rebuilt)
+		if r := bed.command("backup", file, "--addr", rebuilt).run(); r.code != codeOK || !strings.Contains(r.stderr, kept) {
+			t.Errorf("got %+v, want a warning that names %s", r, kept)
+		}
+		bed.must("backup", file, "--addr", rebuilt) // must not replace the copy
+		bed.must("restore", kept, "--addr", rebuilt)
+		if got := strings.TrimSpace(bed.must("get", "config/color", "--addr", rebuilt)); got != "blue" {
+			t.Errorf("restored %q, want blue", got)
+		}
+	})
+}
