@@ -27,7 +27,7 @@ func SetVoters(k Keyspace, n int, servers []Server, alive Alive) (Keyspace, erro
 		}
 	}
 	if available < n {
-		return Keyspace{}, fmt.Errorf("%w: %d voters need %d servers, but only %d can vote; start %d more with --server",
+		return Keyspace{}, fmt.Errorf("%w: %d voters need %d servers, but only %d can vote; start %d more with --server, or in a secured cluster, add them with 'meshkv join-token --server'",
 			ErrTooFewServers, n, n, available, n-available)
 	}
 	k.Voters, k.Settle, k.Pinned = n, time.Time{}, k.Name == SystemKeyspace
