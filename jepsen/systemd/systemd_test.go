@@ -98,10 +98,25 @@ func TestRebootWithEmptyDisk(t *testing.T) {
 	h.run("meshkv join " + s.hosts[0].run("meshkv join-token --server -o raw"))
 	s.expectWhole("one")
 
+	// The protection returns with the unit, whether it is enabled before or after its start.
+	const link = "/etc/systemd/system/meshkv-enrolled.target.wants/meshkv.service"
+	h.run("systemctl disable --now meshkv; systemctl enable --now meshkv; test -L " + link)
+	h.run("systemctl disable --now meshkv; systemctl start meshkv; test ! -L " + link)
+	h.run("systemctl enable meshkv; systemctl stop meshkv; test -L " + link)
+
 	// A host that is removed as in the tutorial may become an unsecured node on purpose.
 	h.run("systemctl disable --now meshkv; find /var/lib/meshkv -mindepth 1 -delete")
 	h.run("systemctl enable --now meshkv; meshkv put scratch/key value")
 	h.run("test ! -e /var/lib/meshkv/security/node.pem")
+}
+
+// The start of the service would mount the disk over the new certificate and the CA's key.
+func TestInitMountsDataDisk(t *testing.T) {
+	h := newSite(t, 1).hosts[0]
+	h.install()
+	h.run("mkdir /mnt/disk; echo '/mnt/disk /var/lib/meshkv none bind' >>/etc/fstab; systemctl daemon-reload")
+	h.run("meshkv init; test -e /mnt/disk/security/authority.pem")
+	h.expect("systemctl stop /var/lib/meshkv; ls -A /var/lib/meshkv", "^$")
 }
 
 func TestUpgradeFromReleasedPackage(t *testing.T) {

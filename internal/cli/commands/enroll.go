@@ -31,6 +31,8 @@ const (
 	enrollTimeout = 5 * time.Minute
 	// servicePollInterval is how often these commands check the service that they have started.
 	servicePollInterval = 250 * time.Millisecond
+	// slowStart is how long these commands wait for the node before they say why, even without a terminal.
+	slowStart = 20 * time.Second
 	// maxTokenFile limits how much of a join token's file is read.
 	maxTokenFile = 64 << 10
 )
@@ -72,7 +74,9 @@ func (a *app) initCommand() *cobra.Command {
 		Use:   "init [--name NAME] [--authority FILE]",
 		Short: "Create a secured cluster on this host, and start its service",
 		Long: "Create a secured cluster with this host as its first server, and print the commands that add other hosts.\n" +
-			"They contain join tokens, so keep the output secret. With -o raw, print only the TOKEN@HOST for servers.\n\n" + enrollHelp,
+			"They contain join tokens, so keep the output secret. With -o raw, print only the TOKEN@HOST for servers.\n" +
+			"A host that has a certificate returns to its cluster instead, even after 'meshkv leave'. To start over, stop the service\n" +
+			"and empty the data directory first.\n\n" + enrollHelp,
 		Example: "  sudo meshkv init\n  sudo meshkv init --authority authority.pem   # after the loss of a whole cluster",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
@@ -184,6 +188,11 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	if err != nil {
 		return err
 	}
+	if unit != nil && !agent.HasNode(s.DataDir) {
+		if err := a.service.Mount(ctx, s.DataDir); err != nil {
+			return &usererr.Error{Text: fmt.Sprintf("cannot mount the disk of %s: %v; attach the disk, or correct /etc/fstab, and repeat this command", s.DataDir, err), Cause: ctx.Err()}
+		}
+	}
 	running := node.InUse(s.DataDir)
 	if running && unit != nil && !unit.Running() {
 		return &usererr.Error{Text: "an agent other than meshkv.service uses " + s.DataDir + "; stop that agent, and repeat this command", Cause: client.ErrConflict}
@@ -193,8 +202,10 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	defer progress.show("")
 	var e node.Enrollment
 	err = a.service.AsOwner(unit, s.DataDir, func() (err error) {
-		e, err = a.obtainCertificate(ctx, s, r, progress)
-		return err
+		if e, err = a.obtainCertificate(ctx, s, r, progress); err != nil || unit == nil {
+			return err
+		}
+		return packaged.MarkDataDir(s.DataDir)
 	})
 	if errors.Is(err, client.ErrConflict) && unit != nil {
 		return usererr.Advised(fmt.Errorf("%w; run 'systemctl stop meshkv', and repeat this command", err))
@@ -345,6 +356,7 @@ func (a *app) serviceError(ctx context.Context, cause error) error {
 // orAlone, it also returns once the node has given up waiting for its first peer.
 func (a *app) awaitService(ctx context.Context, progress *statusLine, orAlone bool) (ready bool, err error) {
 	reason := "a response from the node"
+	slow := time.After(slowStart)
 	for {
 		pending, err := a.pollWait(ctx, "", false)
 		if err != nil || pending.text == "" {
@@ -356,6 +368,11 @@ func (a *app) awaitService(ctx context.Context, progress *statusLine, orAlone bo
 		if !expired(ctx) {
 			reason = pending.text
 			progress.show(truncateLine(cmp.Or(pending.progress, "waiting: "+reason)))
+		}
+		select {
+		case <-slow:
+			fmt.Fprintln(progress, "still waiting:", display.OneLine(reason))
+		default:
 		}
 		if unit, err := a.service.Unit(ctx); err == nil && unit.Failed() {
 			return false, a.serviceError(ctx, errors.New("the agent has exited"))

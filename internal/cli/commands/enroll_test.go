@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -52,7 +53,15 @@ func (h *packagedHost) command(args ...string) *command {
 }
 
 func (h *packagedHost) systemctl(_ context.Context, args ...string) (string, error) {
+	if args[0] == "show" && filepath.IsAbs(args[1]) {
+		return "LoadState=not-found\n", nil // the host has no mount units
+	}
 	switch line := strings.Join(args, " "); line {
+	case "is-enabled meshkv.service":
+		if h.enabled {
+			return "enabled\n", nil
+		}
+		return "", &exec.ExitError{}
 	case "show meshkv.service":
 		dropIn, _ := os.ReadFile(filepath.Join(h.service.DropIns, "data-dir.conf"))
 		text := "MainPID=0\n"
@@ -193,6 +202,61 @@ func TestEnrolledServiceDoesNotStartOnEmptyDisk(t *testing.T) {
 		}
 		h.flags = service
 		h.start()
+	})
+}
+
+func TestMarkEnrolledRestoresLink(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		h := bed.newPackagedHost("db-1")
+		h.enroll("init")
+		expect := func(situation string, want bool) {
+			t.Helper()
+			if err := os.RemoveAll(h.service.EnrolledLink()); err != nil { // as "systemctl disable" does
+				t.Fatal(err)
+			}
+			h.command("mark-enrolled").must()
+			if got := h.service.Enrolled(); got != want {
+				t.Errorf("%s: enrolled = %v, want %v", situation, got, want)
+			}
+		}
+		h.enabled = false
+		expect("a disabled unit", false)
+		h.enabled = true
+		expect("an enabled unit", true)
+		h.kill()
+		if err := os.RemoveAll(filepath.Join(h.dir, "security")); err != nil {
+			t.Fatal(err)
+		}
+		expect("no certificate", false)
+		h.sys.machine.Disk.Wipe()
+		expect("an empty directory", false)
+		h.flags = append(h.flags, "--init")
+		h.start()
+		expect("a node that was secured without the command", false)
+	})
+}
+
+// The surviving nodes remember the placement table, so the new server does not create one.
+func TestInitAfterLosingAllServers(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		h := bed.newPackagedHost("db-1")
+		bed.newPackagedHost("web-1").enroll("join", h.enroll("init").MemberJoin)
+		nodetest.Settle(10 * time.Second)
+		h.kill()
+		h.running = false
+		authority := filepath.Join(t.TempDir(), "authority.pem")
+		if err := os.Rename(filepath.Join(h.dir, "security", "authority.pem"), authority); err != nil {
+			t.Fatal(err)
+		}
+		h.sys.machine.Disk.Wipe()
+		r := h.command("init", "--authority", authority, "--timeout", "1m").run()
+		if r.code != codeTimeout || strings.Count(r.stderr, "still waiting: ") != 1 {
+			t.Fatalf("got %+v, want the reason for the wait, and then a timeout", r)
+		}
+		bed.must("recover", "--force", "--yes", "--addr", h.socket())
+		if got := h.enroll("init", "--authority", authority); !got.Ready {
+			t.Errorf("after the recovery: got %+v", got)
+		}
 	})
 }
 

@@ -1,10 +1,13 @@
 package packaged
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"github.com/meshkv/meshkv/internal/base/durable"
 )
@@ -16,7 +19,7 @@ func (s Service) EnrolledLink() string {
 	return filepath.Join(filepath.Dir(s.DropIns), "meshkv-enrolled.target.wants", unitName)
 }
 
-// Enrolled reports whether the unit has stayed enabled since its node entered a secured cluster.
+// Enrolled reports whether the unit has stayed enabled since its node was last seen in a secured cluster.
 func (s Service) Enrolled() bool {
 	_, err := os.Lstat(s.EnrolledLink())
 	return s.DropIns != "" && err == nil
@@ -37,4 +40,40 @@ func (s Service) MarkEnrolled(u Unit) error {
 		return err
 	}
 	return errors.Join(durable.SyncDir(dir), durable.SyncDir(filepath.Dir(dir)))
+}
+
+// enrolledFile is an empty file in the data directory of a node that "meshkv init" or "meshkv join" has set up.
+const enrolledFile = "service-enrolled"
+
+// MarkDataDir lets [Service.RestoreMark] recognize the node in dir. Call it within [Service.AsOwner].
+func MarkDataDir(dir string) error {
+	if err := os.WriteFile(filepath.Join(dir, enrolledFile), nil, 0o600); err != nil {
+		return err
+	}
+	return durable.SyncDir(dir)
+}
+
+// RestoreMark repeats [Service.MarkEnrolled] if the unit was disabled, but has been enabled again
+// with the same node in the data directory dir.
+func (s Service) RestoreMark(ctx context.Context, dir string) error {
+	if s.Enrolled() {
+		return nil
+	}
+	if _, err := os.Lstat(filepath.Join(dir, enrolledFile)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	u, err := s.Unit(ctx)
+	if u == nil {
+		return err
+	}
+	// u.Enabled is cached, and stays true until a concurrent "systemctl disable" has reloaded systemd.
+	state, err := s.Systemctl(ctx, "is-enabled", unitName)
+	if _, disabled := errors.AsType[*exec.ExitError](err); disabled {
+		return ctx.Err()
+	} else if err != nil || strings.TrimSpace(state) != "enabled" {
+		return err
+	}
+	return s.MarkEnrolled(u)
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -63,11 +64,14 @@ type Unit map[string]string
 
 // Unit returns the current properties of the unit. It returns nil if there is no systemd,
 // or if the unit is not installed.
-func (s Service) Unit(ctx context.Context) (Unit, error) {
+func (s Service) Unit(ctx context.Context) (Unit, error) { return s.show(ctx, unitName) }
+
+// show is like Unit for any unit. An absolute path names the mount unit of that path.
+func (s Service) show(ctx context.Context, unit string) (Unit, error) {
 	if s.Systemctl == nil {
 		return nil, nil
 	}
-	out, err := s.Systemctl(ctx, "show", unitName)
+	out, err := s.Systemctl(ctx, "show", unit)
 	if errors.Is(err, ErrNoSystemd) {
 		return nil, nil
 	} else if err != nil {
@@ -107,4 +111,23 @@ func (s Service) Enable(ctx context.Context) error {
 func (s Service) Start(ctx context.Context) error {
 	_, err := s.Systemctl(ctx, "start", unitName)
 	return err
+}
+
+// Mount mounts the file system that systemd has for the absolute path dir, if any. Otherwise
+// the start of the unit would mount it over the files that have been written to dir.
+func (s Service) Mount(ctx context.Context, dir string) error {
+	for dir = filepath.Clean(dir); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		mount, err := s.show(ctx, dir)
+		if err != nil {
+			return err
+		}
+		if mount["Where"] == "" || mount["LoadState"] != "loaded" {
+			continue
+		}
+		if mount["ActiveState"] != "active" {
+			_, err = s.Systemctl(ctx, "start", dir) // systemd mounts the parents first
+		}
+		return err
+	}
+	return nil
 }
