@@ -24,8 +24,8 @@ type Output struct {
 // replace an earlier file.
 const IncompleteSuffix = ".incomplete"
 
-// BeforeEmptySuffix is appended to the name of the copy that is kept of a backup with keys,
-// if a backup without keys replaces it.
+// BeforeEmptySuffix is appended to the name of a backup that has keys, so that a backup without
+// keys does not destroy it.
 const BeforeEmptySuffix = ".before-empty"
 
 // partialInfix is part of the name of a backup's temporary file.
@@ -87,31 +87,45 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	return diverted, nil
 }
 
-// keepIfHasKeys copies the file to name+BeforeEmptySuffix if it is a readable backup that has keys.
-// It follows symbolic links, and returns the path of the copy, if any.
-func keepIfHasKeys(name string) (kept string, err error) {
-	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() {
+// keepUnlessEmpty preserves a file that is about to be replaced as name+BeforeEmptySuffix, unless it is
+// known to hold no keys. It follows symbolic links in name, and returns the file's new path, if any.
+func keepUnlessEmpty(name string) (kept string, err error) {
+	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
 		return "", nil
 	}
 	if name, err = resolveSymlinks(name); err != nil {
 		return "", err
 	}
-	f, err := os.Open(name)
-	if errors.Is(err, fs.ErrPermission) {
+	kept = name + BeforeEmptySuffix
+	switch keys, err := countKeys(name); {
+	case errors.Is(err, ErrFormat), err == nil && keys == 0:
 		return "", nil
-	} else if err != nil {
+	case err != nil:
+		if _, err := os.Lstat(kept); err == nil { // the unreadable file may be the empty backup that replaced this one
+			return "", nil
+		}
+	}
+	if err := os.Remove(kept); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
-	defer f.Close()
-	if earlier, err := Read(f); err != nil || earlier.Count.Keys == 0 {
-		return "", nil
+	if os.Link(name, kept) == nil { // so name never ceases to exist
+		return kept, nil
 	}
-	kept = name + BeforeEmptySuffix
-	_, err = writeAtomically(kept, func(w io.Writer) (bool, error) {
-		_, err := io.Copy(w, f)
-		return true, err
-	})
-	return kept, err
+	return kept, os.Rename(name, kept) // another user's file, or a file system without hard links
+}
+
+// countKeys returns the number of keys in a backup file.
+func countKeys(name string) (int, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	backup, err := Read(f)
+	if err != nil {
+		return 0, err
+	}
+	return backup.Count.Keys, nil
 }
 
 // resolveSymlinks returns the path that name finally points to. Unlike

@@ -107,18 +107,18 @@ func (j *saveJob) run(ctx context.Context, out Output) error {
 	return err
 }
 
-// keepEarlierIfEmpty keeps a copy of the backup at path if the cluster has no keys. A backup
+// keepEarlierIfEmpty preserves the backup at path if the new one has no keys. A backup
 // job may run at a rebuilt cluster before the operator has restored that file.
 func (j *saveJob) keepEarlierIfEmpty(path string) error {
-	if len(j.opts.Keyspaces) > 0 || j.report.Keys > 0 {
+	if j.report.Keys > 0 {
 		return nil
 	}
-	kept, err := keepIfHasKeys(path)
+	kept, err := keepUnlessEmpty(path)
 	if err != nil {
-		return fmt.Errorf("the cluster has no keys, and the earlier backup cannot be copied before it is replaced: %w; move that file, or choose another name", err)
+		return fmt.Errorf("the new backup has no keys, and the earlier one cannot be kept: %w; move that file, or choose another name", err)
 	}
 	if kept != "" {
-		j.conn.Notef("warning: the cluster has no keys, so the earlier backup was kept as %s; restore that file, or delete it", display.Printable(kept))
+		j.conn.Notef("warning: the new backup has no keys, so the earlier one was kept as %s; restore that file, or delete it", display.Printable(kept))
 	}
 	return nil
 }

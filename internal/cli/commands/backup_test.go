@@ -331,9 +331,6 @@ func TestEmptyBackupKeepsEarlierOne(t *testing.T) {
 		kept := file + backup.BeforeEmptySuffix
 		bed.must("wait", "--addr", old)
 		bed.must("put", "config/color", "blue", "--addr", old)
-		bed.must("keyspace", "create", "unused", "--addr", old)
-		bed.must("backup", file, "--addr", old)
-		bed.must("backup", file, "--keyspaces", "unused", "--addr", old)
 		bed.must("backup", file, "--addr", old)
 		bed.must("backup", file, "--addr", old)
 		if _, err := os.Stat(kept); !errors.Is(err, os.ErrNotExist) {
