@@ -114,7 +114,8 @@ func TestRebootWithEmptyDisk(t *testing.T) {
 func TestInitMountsDataDisk(t *testing.T) {
 	h := newSite(t, 1).hosts[0]
 	h.install()
-	h.run("mkdir /mnt/disk; echo '/mnt/disk /var/lib/meshkv none bind' >>/etc/fstab; systemctl daemon-reload")
+	h.run("mkdir /mnt/disk; echo '/mnt/disk /var/lib/meshkv none bind' >>/etc/fstab")
+	h.expect("touch /var/lib/meshkv/lock; ! meshkv init 2>&1; rm /var/lib/meshkv/lock", "would hide the node")
 	h.run("meshkv init; test -e /mnt/disk/security/authority.pem")
 	h.expect("systemctl stop /var/lib/meshkv; ls -A /var/lib/meshkv", "^$")
 }

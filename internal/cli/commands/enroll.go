@@ -188,9 +188,9 @@ func (a *app) enroll(ctx context.Context, r enrollRequest) error {
 	if err != nil {
 		return err
 	}
-	if unit != nil && !agent.HasNode(s.DataDir) {
-		if err := a.service.Mount(ctx, s.DataDir); err != nil {
-			return &usererr.Error{Text: fmt.Sprintf("cannot mount the disk of %s: %v; attach the disk, or correct /etc/fstab, and repeat this command", s.DataDir, err), Cause: ctx.Err()}
+	if unit != nil {
+		if err := a.service.MountDataDir(ctx, s.DataDir, agent.HasNode(s.DataDir)); err != nil {
+			return &usererr.Error{Text: err.Error(), Cause: ctx.Err()}
 		}
 	}
 	running := node.InUse(s.DataDir)

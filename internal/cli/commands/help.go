@@ -45,7 +45,8 @@ func (a *app) addCommands(root *cobra.Command) {
 		a.joinTokenCommand(), a.leaveCommand(), a.forceLeaveCommand(), a.votersCommand(), a.decommissionCommand(), a.reloadCommand(), a.recoverCommand())
 	add("security", "Control access", a.tokenCommand(), a.certCommand(), a.revokeCommand(), a.eraseCommand(), a.caCommand())
 	add("debug", "Troubleshoot", a.debugCommand(), a.reachabilityCommand(), a.rttCommand(), a.diffCommand(), a.digestCommand())
-	add("other", "Other", a.versionCommand(), a.completionCommand(), a.healthcheckCommand(), a.markEnrolledCommand(), a.kubernetesSetupCommand(), a.kubernetesPreStopCommand())
+	add("other", "Other", a.versionCommand(), a.completionCommand(), a.healthcheckCommand(), a.kubernetesSetupCommand(), a.kubernetesPreStopCommand(),
+		markEnrolledCommand(a.service, a.serviceSettings))
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) { a.printHelp(cmd, false) })
 	root.SetHelpCommand(a.helpCommand())
 	root.SetHelpCommandGroupID("other")

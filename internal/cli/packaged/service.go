@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -111,23 +110,4 @@ func (s Service) Enable(ctx context.Context) error {
 func (s Service) Start(ctx context.Context) error {
 	_, err := s.Systemctl(ctx, "start", unitName)
 	return err
-}
-
-// Mount mounts the file system that systemd has for the absolute path dir, if any. Otherwise
-// the start of the unit would mount it over the files that have been written to dir.
-func (s Service) Mount(ctx context.Context, dir string) error {
-	for dir = filepath.Clean(dir); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		mount, err := s.show(ctx, dir)
-		if err != nil {
-			return err
-		}
-		if mount["Where"] == "" || mount["LoadState"] != "loaded" {
-			continue
-		}
-		if mount["ActiveState"] != "active" {
-			_, err = s.Systemctl(ctx, "start", dir) // systemd mounts the parents first
-		}
-		return err
-	}
-	return nil
 }
