@@ -24,9 +24,9 @@ type Output struct {
 // replace an earlier file.
 const IncompleteSuffix = ".incomplete"
 
-// BeforeEmptySuffix is appended to the name of a backup that has keys, so that a backup without
-// keys does not destroy it.
-const BeforeEmptySuffix = ".before-empty"
+// BeforeEmptyInfix and the file's modification time are appended to the name of a backup that
+// has keys, so that a backup of an empty cluster does not destroy it.
+const BeforeEmptyInfix = ".before-empty-"
 
 // partialInfix is part of the name of a backup's temporary file.
 const partialInfix = ".partial-"
@@ -37,8 +37,8 @@ const partialInfix = ".partial-"
 //
 // If write reports that the backup is incomplete and name already exists, the old file
 // is kept. The backup is then stored under name+IncompleteSuffix, which is returned as
-// diverted.
-func writeAtomically(name string, write func(io.Writer) (complete bool, err error)) (diverted string, err error) {
+// diverted. Otherwise beforeReplace is called with the path of the old file, if there is one.
+func writeAtomically(name string, write func(io.Writer) (complete bool, err error), beforeReplace func(string) error) (diverted string, err error) {
 	info, err := os.Stat(name)
 	exists := err == nil
 	if exists && info.IsDir() {
@@ -80,6 +80,11 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	if err := errors.Join(durable.SyncFile(f), f.Close()); err != nil {
 		return "", err
 	}
+	if exists && complete {
+		if err := beforeReplace(name); err != nil {
+			return "", err
+		}
+	}
 	if err := os.Rename(f.Name(), name); err != nil {
 		return "", err
 	}
@@ -87,27 +92,17 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	return diverted, nil
 }
 
-// keepUnlessEmpty preserves a file that is about to be replaced as name+BeforeEmptySuffix, unless it is
-// known to hold no keys. It follows symbolic links in name, and returns the file's new path, if any.
+// keepUnlessEmpty preserves a file that is about to be replaced, unless it is known to hold no keys.
+// It returns the file's new path, if any; see [BeforeEmptyInfix].
 func keepUnlessEmpty(name string) (kept string, err error) {
-	if info, err := os.Stat(name); err != nil || !info.Mode().IsRegular() || info.Size() == 0 {
+	info, err := os.Stat(name)
+	if err != nil || info.Size() == 0 {
 		return "", nil
 	}
-	if name, err = resolveSymlinks(name); err != nil {
-		return "", err
-	}
-	kept = name + BeforeEmptySuffix
-	switch keys, err := countKeys(name); {
-	case errors.Is(err, ErrFormat), err == nil && keys == 0:
+	if keys, err := countKeys(name); errors.Is(err, ErrFormat) || err == nil && keys == 0 {
 		return "", nil
-	case err != nil:
-		if _, err := os.Lstat(kept); err == nil { // the unreadable file may be the empty backup that replaced this one
-			return "", nil
-		}
 	}
-	if err := os.Remove(kept); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", err
-	}
+	kept = name + BeforeEmptyInfix + info.ModTime().UTC().Format("20060102T150405Z")
 	if os.Link(name, kept) == nil { // so name never ceases to exist
 		return kept, nil
 	}

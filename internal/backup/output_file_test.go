@@ -7,22 +7,17 @@ import (
 )
 
 func TestKeepFileThatCannotBeRead(t *testing.T) {
-	name := filepath.Join(t.TempDir(), "nightly.backup")
-	for _, step := range []struct{ contents, wantKept string }{
-		{"", ""},
-		{"some text that is not a backup", ""},
-		{Format + "damaged", Format + "damaged"},
-		{Format + "damaged again", Format + "damaged"},
-	} {
-		if err := os.WriteFile(name, []byte(step.contents), 0o600); err != nil {
+	for contents, want := range map[string]bool{"": false, "some text that is not a backup": false, Format + "damaged": true} {
+		name := filepath.Join(t.TempDir(), "nightly.backup")
+		if err := os.WriteFile(name, []byte(contents), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := keepUnlessEmpty(name)
-		if kept, _ := os.ReadFile(name + BeforeEmptySuffix); err != nil || string(kept) != step.wantKept {
-			t.Errorf("%q: kept %q, %v; want %q", step.contents, kept, err, step.wantKept)
+		kept, err := keepUnlessEmpty(name)
+		if err != nil || (kept != "") != want {
+			t.Fatalf("%q: got %q, %v; want it kept: %v", contents, kept, err, want)
 		}
-		if err := os.RemoveAll(name); err != nil {
-			t.Fatal(err)
+		if got, err := os.ReadFile(kept); want && string(got) != contents {
+			t.Errorf("%q: the kept file has %q, %v", contents, got, err)
 		}
 	}
 }

@@ -41,8 +41,8 @@ func (a *app) backupCommand() *cobra.Command {
 			"point-in-time snapshot, and writers are not blocked. If FILE is -, the backup goes to stdout. Values bound to a node or a lease session are omitted.\n" +
 			"The backup of a secured cluster includes revocations and permissions, but no private keys. It requires read on '*'.\n\n" +
 			"The file is replaced atomically. If some keyspaces are unavailable, the others are saved and the exit code is 5; an existing\n" +
-			"FILE is then kept, and the backup is written to FILE" + backup.IncompleteSuffix + ". If the backup has no keys, an earlier one that has\n" +
-			"keys is kept as FILE" + backup.BeforeEmptySuffix + ", in place of any file with that name.",
+			"FILE is then kept, and the backup is written to FILE" + backup.IncompleteSuffix + ". If a backup without --keyspaces has no keys,\n" +
+			"an earlier one that has keys is kept as FILE" + backup.BeforeEmptyInfix + "TIME.",
 		Example: "  meshkv backup /var/backups/meshkv.backup\n  meshkv backup - --keyspaces config,net | zstd > config.zst",
 		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {

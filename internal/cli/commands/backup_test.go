@@ -328,20 +328,24 @@ func TestEmptyBackupKeepsEarlierOne(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		old, rebuilt := bed.startSecured("old").socket(), bed.startSecured("new").socket()
 		file := filepath.Join(t.TempDir(), "nightly.backup")
-		kept := file + backup.BeforeEmptySuffix
 		bed.must("wait", "--addr", old)
 		bed.must("put", "config/color", "blue", "--addr", old)
-		bed.must("backup", file, "--addr", old)
-		bed.must("backup", file, "--addr", old)
-		if _, err := os.Stat(kept); !errors.Is(err, os.ErrNotExist) {
-			t.Fatalf("an ordinary backup has kept its predecessor: %v", err)
+		bed.must("keyspace", "create", "unused", "--addr", old)
+		for _, flags := range [][]string{nil, nil, {"--keyspaces", "unused"}, nil} {
+			bed.must(append([]string{"backup", file, "--addr", old}, flags...)...)
+		}
+		pattern := file + backup.BeforeEmptyInfix + "*"
+		if kept, _ := filepath.Glob(pattern); len(kept) > 0 {
+			t.Fatalf("an ordinary backup has kept %v", kept)
 		}
 		bed.must("wait", "--addr", rebuilt)
-		if r := bed.command("backup", file, "--addr", rebuilt).run(); r.code != codeOK || !strings.Contains(r.stderr, kept) {
-			t.Errorf("got %+v, want a warning that names %s", r, kept)
+		r := bed.command("backup", file, "--addr", rebuilt).run()
+		bed.must("backup", file, "--addr", rebuilt) // must keep nothing more
+		kept, _ := filepath.Glob(pattern)
+		if r.code != codeOK || len(kept) != 1 || !strings.Contains(r.stderr, filepath.Base(kept[0])) {
+			t.Fatalf("got %+v and the files %v, want a warning that names one kept file", r, kept)
 		}
-		bed.must("backup", file, "--addr", rebuilt) // must not replace the copy
-		bed.must("restore", kept, "--addr", rebuilt)
+		bed.must("restore", kept[0], "--addr", rebuilt)
 		if got := strings.TrimSpace(bed.must("get", "config/color", "--addr", rebuilt)); got != "blue" {
 			t.Errorf("restored %q, want blue", got)
 		}
