@@ -92,8 +92,8 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	return diverted, nil
 }
 
-// keepUnlessEmpty preserves a file that is about to be replaced, unless it is known to hold no keys.
-// It returns the file's new path, if any; see [BeforeEmptyInfix].
+// keepUnlessEmpty preserves a file that is about to be replaced, unless it is a backup without keys,
+// or not in the format of a backup. It returns the file's new path, if any; see [BeforeEmptyInfix].
 func keepUnlessEmpty(name string) (kept string, err error) {
 	info, err := os.Stat(name)
 	if err != nil || info.Size() == 0 {
@@ -103,7 +103,9 @@ func keepUnlessEmpty(name string) (kept string, err error) {
 		return "", nil
 	}
 	kept = name + BeforeEmptyInfix + info.ModTime().UTC().Format("20060102T150405Z")
-	if os.Link(name, kept) == nil { // so name never ceases to exist
+	// With a link, name never ceases to exist. If kept exists, a concurrent or interrupted
+	// backup has preserved the file, and name may already be its empty replacement.
+	if err := os.Link(name, kept); err == nil || errors.Is(err, fs.ErrExist) {
 		return kept, nil
 	}
 	return kept, os.Rename(name, kept) // another user's file, or a file system without hard links
