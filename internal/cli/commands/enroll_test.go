@@ -238,26 +238,41 @@ func TestMarkEnrolledRestoresLink(t *testing.T) {
 
 // The surviving nodes remember the placement table, so the new server does not create one.
 func TestInitAfterLosingAllServers(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		h := bed.newPackagedHost("db-1")
-		bed.newPackagedHost("web-1").enroll("join", h.enroll("init").MemberJoin)
-		nodetest.Settle(10 * time.Second)
-		h.kill()
-		h.running = false
-		authority := filepath.Join(t.TempDir(), "authority.pem")
-		if err := os.Rename(filepath.Join(h.dir, "security", "authority.pem"), authority); err != nil {
-			t.Fatal(err)
-		}
-		h.sys.machine.Disk.Wipe()
-		r := h.command("init", "--authority", authority, "--timeout", "1m").run()
-		if r.code != codeTimeout || strings.Count(r.stderr, "still waiting: ") != 1 {
-			t.Fatalf("got %+v, want the reason for the wait, and then a timeout", r)
-		}
-		bed.must("recover", "--force", "--yes", "--addr", h.socket())
-		if got := h.enroll("init", "--authority", authority); !got.Ready {
-			t.Errorf("after the recovery: got %+v", got)
-		}
-	})
+	for _, name := range []string{"db-1", "db-2"} { // the old server's name and address, and new ones
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				h, survivor := bed.newPackagedHost("db-1"), bed.newPackagedHost("web-1")
+				survivor.enroll("join", h.enroll("init").MemberJoin)
+				bed.must("keyspace", "create", "jobs", "--mode", "strong", "--addr", h.socket())
+				nodetest.Settle(10 * time.Second)
+				h.kill()
+				h.running = false
+				authority := filepath.Join(t.TempDir(), "authority.pem")
+				if err := os.Rename(filepath.Join(h.dir, "security", "authority.pem"), authority); err != nil {
+					t.Fatal(err)
+				}
+				h.sys.machine.Disk.Wipe()
+				wantCode, wantReasons := codeTimeout, 1 // a server that replaces another waits for the placement table
+				if name != h.name {
+					wantCode, wantReasons = codeOK, 0
+					h = bed.newPackagedHost(name)
+				}
+				h.configure(fmt.Sprintf("join = [%q]\n", survivor.bind))
+				r := h.command("init", "--authority", authority, "--timeout", "1m").run()
+				if r.code != wantCode || strings.Count(r.stderr, "still waiting: ") != wantReasons {
+					t.Fatalf("got %+v, want code %d and %d reasons for waiting", r, wantCode, wantReasons)
+				}
+				bed.must("recover", "--force", "--yes", "--addr", h.socket())
+				if got := h.enroll("init", "--authority", authority); !got.Ready {
+					t.Errorf("after the recovery: got %+v", got)
+				}
+				bed.must("put", "jobs/next", "1", "--addr", survivor.socket())
+				if got := strings.TrimSpace(bed.must("get", "jobs/next", "--addr", h.socket())); got != "1" {
+					t.Errorf("the new server has %q, want the survivor's write", got)
+				}
+			})
+		})
+	}
 }
 
 // systemd keeps restarting a service whose first start has failed, and the operator need not repeat the command.
