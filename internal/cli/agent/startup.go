@@ -109,7 +109,8 @@ func (s *Settings) checkStillEnrolled(enrolled bool) error {
 	}
 	return usererr.Usagef("the agent cannot start: this host was a member of a secured cluster, but %s has no certificate; mount its disk, and run 'systemctl start meshkv'. "+
 		"If the data is lost, run 'meshkv join' with a token from 'meshkv join-token' (add --server for a server). "+
-		"If no server is left, run 'meshkv init --authority FILE' on one host; if other nodes have survived, first list one under join in /etc/meshkv.toml, and run 'meshkv recover --force' in a second terminal; then restore a backup. "+
+		"If no node is left, run 'meshkv init --authority FILE' on one host, and restore a backup. "+
+		"If only ordinary nodes are left, add join = [\"NODE\"] to /etc/meshkv.toml, run that 'meshkv init', run 'meshkv recover --force' in a second terminal, and restore a backup. "+
 		"To run an unsecured node instead, run 'systemctl reenable meshkv', and start the service", s.DataDir)
 }
 

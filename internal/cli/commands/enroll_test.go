@@ -262,7 +262,9 @@ func TestInitAfterLosingAllServers(t *testing.T) {
 				if r.code != wantCode || strings.Count(r.stderr, "still waiting: ") != wantReasons {
 					t.Fatalf("got %+v, want code %d and %d reasons for waiting", r, wantCode, wantReasons)
 				}
-				bed.must("recover", "--force", "--yes", "--addr", h.socket())
+				if r := bed.command("recover", "--force", "--yes", "--addr", h.socket()).run(); r.code != codeOK || !strings.Contains(r.stderr, "Stop your backup jobs") {
+					t.Fatalf("got %+v, want a recovery that warns of backup jobs", r)
+				}
 				if got := h.enroll("init", "--authority", authority); !got.Ready {
 					t.Errorf("after the recovery: got %+v", got)
 				}

@@ -84,7 +84,7 @@ func (a *app) recover(ctx context.Context, o client.RecoverOptions, yes bool) er
 		}
 		// The Force option lets the server restart a Raft group without any of its data.
 		// Set it only if the plan that the user confirmed includes such a reset.
-		o.Force = slices.ContainsFunc(r.Groups, func(g client.GroupRecovery) bool { return g.Action == client.RecoverReset })
+		o.Force = slices.ContainsFunc(r.Groups, isReset)
 		if r, err = a.requestRecovery(ctx, o); err != nil {
 			return &usererr.Error{Cause: err, Text: err.Error() + "; some groups may have been recovered, and it is safe to run the command again"}
 		}
@@ -136,6 +136,8 @@ func canRecover(r client.Recovery) bool {
 	return false
 }
 
+func isReset(g client.GroupRecovery) bool { return g.Action == client.RecoverReset }
+
 func groupTitle(g client.GroupRecovery) string {
 	switch {
 	case g.Name == systemGroup:
@@ -164,6 +166,9 @@ func printRecoveryPlan(w io.Writer, r client.Recovery) {
 		default:
 			fmt.Fprintf(w, "  continue from the replica on %s (log index %d, term %d)\n", display.Printable(g.Survivor), g.Index, g.Term)
 		}
+	}
+	if slices.ContainsFunc(r.Groups, isReset) {
+		fmt.Fprintln(w, "Stop your backup jobs on all hosts until you have restored the data, or they replace their files with backups of the empty keyspaces.")
 	}
 	if canRecover(r) {
 		fmt.Fprintln(w, "Acknowledged writes and lock grants that only the lost voters had will be lost. If those servers return, they delete their replicas.")
