@@ -116,8 +116,28 @@ func TestInitMountsDataDisk(t *testing.T) {
 	h.install()
 	h.run("mkdir /mnt/disk; echo '/mnt/disk /var/lib/meshkv none bind' >>/etc/fstab")
 	h.expect("touch /var/lib/meshkv/lock; ! meshkv init 2>&1; rm /var/lib/meshkv/lock", "would hide the node")
-	h.run("meshkv init; test -e /mnt/disk/security/authority.pem")
+	h.run("meshkv init; test -e /mnt/disk/security/authority.pem; test ! -e /etc/systemd/system/meshkv.service.d/data-disk")
 	h.expect("systemctl stop /var/lib/meshkv; ls -A /var/lib/meshkv", "^$")
+}
+
+// systemd does not wait for a disk that a script mounts, and the directory underneath is empty.
+func TestScriptMountsDataDisk(t *testing.T) {
+	h := newSite(t, 1).hosts[0]
+	h.install()
+	const mount = "mount --bind /mnt/disk /var/lib/meshkv"
+	h.run("mkdir /mnt/disk; " + mount + "; meshkv init; meshkv put config/color blue")
+	h.run("systemctl disable --now meshkv; systemctl enable meshkv")
+	h.reboot()
+	h.await(unitState+"; "+unitStatus, `^failed\s.*was a member of a secured cluster`)
+	h.expect("! meshkv init 2>&1", "data disk is not mounted at /var/lib/meshkv")
+	h.expect("ls -A /var/lib/meshkv", "^$")
+	h.expect(mount+"; meshkv init >/dev/null; meshkv get config/color", "^blue$")
+
+	// The error names the file to delete if the disk is gone.
+	h.run("systemctl stop meshkv; umount /var/lib/meshkv")
+	const record = "/etc/systemd/system/meshkv.service.d/data-disk"
+	h.expect("! meshkv init 2>&1", "delete "+record)
+	h.run("rm " + record + "; meshkv init; test ! -e " + record)
 }
 
 func TestUpgradeFromReleasedPackage(t *testing.T) {

@@ -40,7 +40,7 @@ if [ "$1" = purge ]; then
 			rm -rf $dir
 		fi
 	done
-	rm -f /etc/meshkv.toml /etc/systemd/system/meshkv.service.d/data-dir.conf
+	rm -f /etc/meshkv.toml /etc/systemd/system/meshkv.service.d/data-dir.conf /etc/systemd/system/meshkv.service.d/data-disk
 	rm -rf /etc/systemd/system/meshkv-enrolled.target.wants # "systemctl disable" skips a masked unit
 	rmdir /etc/systemd/system/meshkv.service.d 2>/dev/null || true # unless the administrator has files there
 	if [ -d /var/lib/meshkv-backup ]; then
