@@ -126,12 +126,13 @@ func TestScriptMountsDataDisk(t *testing.T) {
 	h.install()
 	const mount = "mount --bind /mnt/disk /var/lib/meshkv"
 	h.run("mkdir /mnt/disk; " + mount + "; meshkv init; meshkv put config/color blue")
-	h.run("systemctl disable --now meshkv; systemctl enable meshkv")
+	h.run("systemctl disable --now meshkv; systemctl enable meshkv; echo 'init = true' >>/etc/meshkv.toml")
 	h.reboot()
-	h.await(unitState+"; "+unitStatus, `^failed\s.*was a member of a secured cluster`)
+	h.await("journalctl --unit meshkv", "data disk is not mounted at /var/lib/meshkv")
 	h.expect("! meshkv init 2>&1", "data disk is not mounted at /var/lib/meshkv")
 	h.expect("ls -A /var/lib/meshkv", "^$")
-	h.expect(mount+"; meshkv init >/dev/null; meshkv get config/color", "^blue$")
+	h.run(mount)
+	h.await("meshkv get config/color", "^blue$") // systemd has retried the start
 
 	// The error names the file to delete if the disk is gone.
 	h.run("systemctl stop meshkv; umount /var/lib/meshkv")

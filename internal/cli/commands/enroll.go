@@ -331,8 +331,11 @@ func (a *app) startService(ctx context.Context, unit packaged.Unit, s agent.Sett
 	if err := a.service.Enable(ctx); err != nil {
 		return &usererr.Error{Text: err.Error(), Cause: ctx.Err()}
 	}
-	if err := cmp.Or(a.service.MarkEnrolled(unit), a.service.RecordDisk(ctx, s.DataDir)); err != nil {
+	if err := a.service.MarkEnrolled(unit); err != nil {
 		fmt.Fprintf(progress, "warning: %v; fix that and repeat this command, or the service starts as an unsecured node if it loses its data directory\n", err)
+	}
+	if err := a.service.RecordDisk(ctx, s.DataDir); err != nil {
+		fmt.Fprintf(progress, "warning: %v; fix that and repeat this command, or a second node may be created while the data disk is not mounted\n", err)
 	}
 	progress.show("starting meshkv.service")
 	if err := a.service.Start(ctx); err != nil {

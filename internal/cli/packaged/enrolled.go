@@ -54,22 +54,15 @@ func MarkDataDir(dir string) error {
 }
 
 // RestoreMark repeats [Service.MarkEnrolled] if the unit was disabled, but has been enabled again
-// with the same node in the data directory dir, or without the node's disk. It reports the latter as an error.
+// with the same node in the data directory dir.
 func (s Service) RestoreMark(ctx context.Context, dir string) error {
-	_, err := os.Lstat(filepath.Join(dir, enrolledFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		if err = s.checkRecordedDisk(ctx); !errors.Is(err, errDiskMissing) {
-			return err // nil if the directory was emptied on purpose
-		}
-	} else if err != nil {
-		return err
-	}
-	return errors.Join(err, s.markIfEnabled(ctx))
-}
-
-func (s Service) markIfEnabled(ctx context.Context) error {
 	if s.Enrolled() {
 		return nil
+	}
+	if _, err := os.Lstat(filepath.Join(dir, enrolledFile)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
 	}
 	u, err := s.Unit(ctx)
 	if u == nil {

@@ -35,7 +35,7 @@ func (s Service) MountDataDir(ctx context.Context, dir string, hasNode bool) err
 	if hasNode {
 		return nil
 	}
-	return s.checkRecordedDisk(ctx)
+	return s.CheckRecordedDisk(ctx)
 }
 
 // mountOf returns the unit of the innermost mount point of dir that systemd knows, whether or
@@ -66,7 +66,7 @@ func (s Service) RecordDisk(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	if mount == nil || mount["FragmentPath"] != "" {
+	if mount == nil || mount["FragmentPath"] != "" && mount["Transient"] != "yes" {
 		return os.RemoveAll(s.diskRecord())
 	}
 	if err := os.MkdirAll(s.DropIns, 0o755); err != nil {
@@ -75,10 +75,12 @@ func (s Service) RecordDisk(ctx context.Context, dir string) error {
 	return errors.Join(durable.ReplaceFile(s.diskRecord(), []byte(mount["Where"]+"\n")), durable.SyncDir(filepath.Dir(s.DropIns)))
 }
 
-var errDiskMissing = errors.New("this host's data disk is not mounted")
+// ErrDiskMissing means that nothing is mounted at the mount point that [Service.RecordDisk] has recorded.
+var ErrDiskMissing = errors.New("this host's data disk is not mounted")
 
-// checkRecordedDisk returns errDiskMissing if [Service.RecordDisk] has recorded a mount point, and nothing is mounted there.
-func (s Service) checkRecordedDisk(ctx context.Context) error {
+// CheckRecordedDisk returns [ErrDiskMissing] if a disk has been recorded, and is not mounted.
+// Call it only if the data directory has no node, because the node may have been moved off the disk.
+func (s Service) CheckRecordedDisk(ctx context.Context) error {
 	text, err := os.ReadFile(s.diskRecord())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -89,5 +91,5 @@ func (s Service) checkRecordedDisk(ctx context.Context) error {
 	if mount, err := s.show(ctx, point); err != nil || mount.active() {
 		return err
 	}
-	return fmt.Errorf("%w at %s; mount it, or delete %s if the disk is gone permanently, and try again", errDiskMissing, point, s.diskRecord())
+	return fmt.Errorf("%w at %s; mount it, or delete %s if the disk is gone permanently", ErrDiskMissing, point, s.diskRecord())
 }
