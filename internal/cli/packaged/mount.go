@@ -58,15 +58,17 @@ func (s Service) diskRecord() string { return filepath.Join(s.DropIns, "data-dis
 // RecordDisk records the mount point of dir if systemd does not mount it, as with ZFS or a script.
 // systemd starts the unit without such a disk, whose absence otherwise looks like a directory that was emptied on purpose.
 func (s Service) RecordDisk(ctx context.Context, dir string) error {
-	dir, err := filepath.EvalSymlinks(dir)
+	target, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return err
 	}
-	mount, err := s.mountOf(ctx, dir)
+	mount, err := s.mountOf(ctx, target)
 	if err != nil {
 		return err
 	}
-	if mount == nil || mount["FragmentPath"] != "" && mount["Transient"] != "yes" {
+	// The unit requires the configured mounts of dir, but not those behind a symbolic link.
+	required := mount["FragmentPath"] != "" && mount["Transient"] != "yes" && target == filepath.Clean(dir)
+	if mount == nil || required {
 		return os.RemoveAll(s.diskRecord())
 	}
 	if err := os.MkdirAll(s.DropIns, 0o755); err != nil {
@@ -91,5 +93,5 @@ func (s Service) CheckRecordedDisk(ctx context.Context) error {
 	if mount, err := s.show(ctx, point); err != nil || mount.active() {
 		return err
 	}
-	return fmt.Errorf("%w at %s; mount it, or delete %s if the disk is gone permanently", ErrDiskMissing, point, s.diskRecord())
+	return fmt.Errorf("%w at %s; mount it. If the disk is gone permanently, run 'systemctl stop meshkv', and delete %s", ErrDiskMissing, point, s.diskRecord())
 }
