@@ -143,6 +143,7 @@ func TestExamplesNameCommands(t *testing.T) {
 				code = literal.FindAllString(block, -1)
 			}
 			for _, line := range code {
+				line = strings.ReplaceAll(line, "/var/lib/meshkv", "DIR") // the data directory is not a command
 				for _, m := range example.FindAllStringSubmatch(line, -1) {
 					seen++
 					own, _, _ := strings.Cut(m[1], " -- ")
