@@ -53,6 +53,7 @@ var commandsWithoutStep = map[string]string{
 	"it serves a web page, which uses the same API as the commands":         "ui",
 	"it changes the kernel's network, which jepsen/containers tests":        "net run, net leave, net guard, net wireguard",
 	"it calls the API of Kubernetes, which compat/kubernetes tests":         "kubernetes-setup, kubernetes-pre-stop",
+	"the systemd unit runs it, which jepsen/systemd tests":                  "mark-enrolled",
 	"it runs until it is stopped; a workload makes the same API calls":      "lock, elect, hold, service run, files sync",
 	"a workload makes the same API call, and has an exact checker":          "cas, counter reset",
 }
