@@ -50,6 +50,17 @@ type Keyspace struct {
 	// Stale means that the keyspace was read from one replica without a quorum, so it
 	// may lack acknowledged writes.
 	Stale bool `json:"stale,omitempty"`
+	Source
+}
+
+// epoch returns the upper half of the revision. It is 0 until the keyspace is recovered, restored or
+// created again.
+func (k *Keyspace) epoch() uint64 { return k.Revision >> 32 }
+
+// A Source identifies the Raft group from which a strong keyspace was saved. Version 0.5 neither
+// writes nor reads it, and a restore does not need it.
+type Source struct {
+	Group string `json:"group,omitempty"` // see [client.StrongInfo]; empty if no server has answered
 }
 
 // A Pool is the body of a pool frame.

@@ -24,10 +24,6 @@ type Output struct {
 // replace an earlier file.
 const IncompleteSuffix = ".incomplete"
 
-// BeforeEmptyInfix and the file's modification time are appended to the name of a backup that
-// has keys, so that a backup of an empty cluster does not destroy it.
-const BeforeEmptyInfix = ".before-empty-"
-
 // partialInfix is part of the name of a backup's temporary file.
 const partialInfix = ".partial-"
 
@@ -90,39 +86,6 @@ func writeAtomically(name string, write func(io.Writer) (complete bool, err erro
 	}
 	_ = durable.SyncDir(filepath.Dir(name)) // best effort: the directory may be unreadable, and the contents are already synced
 	return diverted, nil
-}
-
-// keepUnlessEmpty preserves a file that is about to be replaced, unless it is a backup without keys,
-// or not in the format of a backup. It returns the file's new path, if any; see [BeforeEmptyInfix].
-func keepUnlessEmpty(name string) (kept string, err error) {
-	info, err := os.Stat(name)
-	if err != nil || info.Size() == 0 {
-		return "", nil
-	}
-	if keys, err := countKeys(name); errors.Is(err, ErrFormat) || err == nil && keys == 0 {
-		return "", nil
-	}
-	kept = name + BeforeEmptyInfix + info.ModTime().UTC().Format("20060102T150405Z")
-	// With a link, name never ceases to exist. If kept exists, a concurrent or interrupted
-	// backup has preserved the file, and name may already be its empty replacement.
-	if err := os.Link(name, kept); err == nil || errors.Is(err, fs.ErrExist) {
-		return kept, nil
-	}
-	return kept, os.Rename(name, kept) // another user's file, or a file system without hard links
-}
-
-// countKeys returns the number of keys in a backup file.
-func countKeys(name string) (int, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return 0, err
-	}
-	defer f.Close()
-	backup, err := Read(f)
-	if err != nil {
-		return 0, err
-	}
-	return backup.Count.Keys, nil
 }
 
 // resolveSymlinks returns the path that name finally points to. Unlike

@@ -50,12 +50,12 @@ type position struct {
 // keyspace had issued when it was saved.
 func (p *Part) HighWater() uint64 {
 	k := &p.Keyspace
-	if k.HighWater == 0 && k.Revision>>32 < 1<<12 {
+	if k.HighWater == 0 && k.epoch() < 1<<12 {
 		// A format 1 backup records only the revision, so derive the upper bound from the
 		// revision. Its upper 32 bits are the epoch e, a counter that increases when the
 		// keyspace is recovered or restored. Fencing tokens and lease IDs of epoch e start
 		// at e<<40, so they are all below (e+1)<<40.
-		return (k.Revision>>32 + 1) << 40
+		return (k.epoch() + 1) << 40
 	}
 	return max(k.HighWater, k.Revision, p.maxToken)
 }

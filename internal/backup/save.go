@@ -41,7 +41,7 @@ type SaveOptions struct {
 }
 
 // Save writes a point-in-time snapshot of each keyspace to out. If out is a file, it
-// is replaced atomically; see also [BeforeEmptyInfix].
+// is replaced atomically; see also [KeptInfix].
 //
 // If only some keyspaces are unavailable, Save writes the others and returns both a
 // report and an error. Such an incomplete backup does not replace an existing file; it
@@ -79,6 +79,7 @@ type saveJob struct {
 	report *Report
 
 	listed []client.KeyspaceInfo // at the start, including those that are not selected
+	strong []Keyspace            // the strong keyspaces that were saved
 	out    *Writer
 	causes []error  // the error for each entry of report.Missing
 	advice []string // how to include the missing keyspaces, without duplicates
@@ -100,25 +101,9 @@ func (j *saveJob) run(ctx context.Context, out Output) error {
 	diverted, err := writeAtomically(out.Path, func(w io.Writer) (complete bool, err error) {
 		err = j.write(ctx, w, all)
 		return len(j.report.Missing) == 0, err
-	}, j.keepEarlierIfEmpty)
+	}, j.keepEarlier)
 	j.report.File = cmp.Or(diverted, j.report.File)
 	return err
-}
-
-// keepEarlierIfEmpty preserves the backup at path if the cluster has no keys. A backup
-// job may run at a rebuilt cluster before the operator has restored that file.
-func (j *saveJob) keepEarlierIfEmpty(path string) error {
-	if j.report.Keys > 0 || len(j.opts.Keyspaces) > 0 { // a single keyspace, such as a queue, may often be empty
-		return nil
-	}
-	kept, err := keepUnlessEmpty(path)
-	if err != nil {
-		return fmt.Errorf("the new backup has no keys, and the earlier one cannot be kept: %w; move that file, or choose another name", err)
-	}
-	if kept != "" {
-		j.conn.Notef("warning: the new backup has no keys, so the earlier one was kept as %s; if the keys were lost, restore that file, and otherwise delete it", display.Printable(kept))
-	}
-	return nil
 }
 
 // write saves the given keyspaces to w. An unavailable keyspace is recorded as missing,

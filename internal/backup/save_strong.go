@@ -54,6 +54,11 @@ func (j *saveJob) probe(ctx context.Context, info *client.KeyspaceInfo) (src str
 		return src
 	}
 	src.head.Description, err = describe.Read(ctx, j.conn, info)
+	if err == nil {
+		var group client.StrongInfo
+		group, err = j.conn.StrongInfo(ctx, info.Name)
+		src.head.Group = group.Group
+	}
 	src.hasPools = src.head.Voters > 0 // a server has answered
 	// With AllowStale, continue even if no server can report the keyspace's configuration. A
 	// restore then uses the defaults.
@@ -96,6 +101,7 @@ func (j *saveJob) saveStrong(ctx context.Context, info *client.KeyspaceInfo, src
 			return fmt.Errorf("save allocation pools: %w", err)
 		}
 	}
+	j.strong = append(j.strong, k)
 	return j.end(saved)
 }
 

@@ -43,10 +43,11 @@ const replicated = "protocol level"
 var formats = []format{
 	{name: "export", number: "internal/cli/transfer.exportFormat", ignores: `^\.(consul|history|own_log|pools|quota|voters)\b`,
 		json: []string{"internal/cli/transfer.exportHeader", "internal/cli/transfer.exportLine", "client.Verb"}},
-	{name: "backup", number: "internal/backup.Format", files: `removed/[^#]+(#\w+){4}(#nx)?`, ignores: `^\.(consul|history)\b`,
+	{name: "backup", number: "internal/backup.Format", files: `removed/[^#]+(#\w+){4}(#nx)?`, ignores: `^\.(consul|group|history)\b`,
 		json:   []string{"internal/backup.Head", "internal/backup.Keyspace", "internal/backup/describe.Pool", "internal/backup.Missing", "internal/backup.Count"},
 		binary: []string{"internal/backup.frame*", "client.Change"}},
 	{name: "description", json: []string{"internal/backup/describe.Description", "internal/backup/describe.Pool"}},
+	{name: "backup-source", json: []string{"internal/backup.Source"}},
 	{name: "provenance", number: "internal/model/provenance.format", binary: []string{"internal/model/provenance.Records", "internal/model/provenance.record*"}},
 
 	{name: "store", number: "storage.annotatedFormat", files: `meshkv\.db|wal-\w+\.log`,

@@ -329,12 +329,16 @@ func TestEmptyBackupKeepsEarlierOne(t *testing.T) {
 		old, rebuilt := bed.startSecured("old").socket(), bed.startSecured("new").socket()
 		file := filepath.Join(t.TempDir(), "nightly.backup")
 		bed.must("wait", "--addr", old)
+		if err := os.WriteFile(file, nil, 0o600); err != nil { // as mktemp does
+			t.Fatal(err)
+		}
+		bed.must("backup", file, "--addr", old)
 		bed.must("put", "config/color", "blue", "--addr", old)
 		bed.must("keyspace", "create", "unused", "--addr", old)
 		for _, flags := range [][]string{nil, nil, {"--keyspaces", "unused"}, nil} {
 			bed.must(append([]string{"backup", file, "--addr", old}, flags...)...)
 		}
-		pattern := file + backup.BeforeEmptyInfix + "*"
+		pattern := file + backup.KeptInfix + "*"
 		if kept, _ := filepath.Glob(pattern); len(kept) > 0 {
 			t.Fatalf("an ordinary backup has kept %v", kept)
 		}

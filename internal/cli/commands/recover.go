@@ -168,7 +168,7 @@ func printRecoveryPlan(w io.Writer, r client.Recovery) {
 		}
 	}
 	if slices.ContainsFunc(r.Groups, isReset) {
-		fmt.Fprintln(w, "Stop your backup jobs on all hosts until you have restored the data, or they replace their files with backups of the empty keyspaces.")
+		fmt.Fprintln(w, "Stop your backup jobs on all hosts until you have restored the data, or they may replace their files with backups of the empty keyspaces.")
 	}
 	if canRecover(r) {
 		fmt.Fprintln(w, "Acknowledged writes and lock grants that only the lost voters had will be lost. If those servers return, they delete their replicas.")

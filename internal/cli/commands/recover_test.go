@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -210,6 +211,51 @@ func TestRecoverWithoutSurvivor(t *testing.T) {
 		nodetest.AwaitVoters(t, systemGroup, 3, servers...)
 		nodetest.AwaitVoters(t, "jobs", 3, servers...)
 	})
+}
+
+// A backup job may run between the recovery and the restore, after clients have written new keys.
+func TestBackupAfterRecoveryKeepsEarlierOne(t *testing.T) {
+	for _, ownLog := range []string{"--own-log=false", "--own-log=true"} {
+		t.Run(ownLog, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Servers: 1, Agents: 1})
+				server, agent := all[0], all[1]
+				file := filepath.Join(t.TempDir(), "nightly.backup")
+				nightly := func(when string, want int) (kept []string) {
+					t.Helper()
+					r := bed.on(agent, "backup", file)
+					kept, _ = filepath.Glob(file + backup.KeptInfix + "*")
+					if r.code != codeOK || len(kept) != want {
+						t.Fatalf("%s: got %+v and the kept files %v, want %d", when, r, kept, want)
+					}
+					return kept
+				}
+				create := func() {
+					bed.mustOn(agent, "keyspace", "create", "jobs", "--mode", "strong", ownLog)
+					bed.mustOn(agent, "put", "jobs/old", "v")
+				}
+				create()
+				nightly("first backup", 0)
+				bed.mustOn(agent, "keyspace", "rm", "jobs", "--yes")
+				create()
+				nightly("after creating the keyspace again", 0)
+
+				server.Config.Join = []string{agent.Node.MeshAddr()}
+				replaceDisks(server)
+				bed.mustOn(agent, "recover", "--yes", "--force")
+				bed.mustOn(agent, "put", "jobs/new", "v")
+				kept := nightly("after the recovery", 1)
+				bed.mustOn(agent, "restore", kept[0], "--wins", "missing")
+				if got := bed.mustOn(agent, "get", "jobs/old"); got != "v\n" {
+					t.Errorf("jobs/old = %q after the restore", got)
+				}
+				if err := os.Remove(kept[0]); err != nil {
+					t.Fatal(err)
+				}
+				nightly("after the restore", 0)
+			})
+		})
+	}
 }
 
 // The only server of a secured cluster is lost. A new one starts with the saved CA.

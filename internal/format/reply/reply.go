@@ -24,6 +24,15 @@ func Document[T any](r client.Reply, err error) (T, error) {
 // share.
 func IsSharedLog(group string) bool { return strings.HasPrefix(group, "_log-") }
 
+// KeyspaceID returns the part of a Raft group's ID that names one generation of a strong keyspace.
+// It changes when the keyspace is created again, but not when its group is recovered.
+func KeyspaceID(group string) string {
+	i := strings.LastIndex(group, "#") + 1
+	name := group[strings.LastIndex(group[:i], ":")+1 : i] // after the ID of a shared log
+	generation, _, _ := strings.Cut(group[i:], ".")
+	return name + generation
+}
+
 // IsUnknownOperation reports whether a node of an earlier version rejected a call that it
 // does not implement.
 func IsUnknownOperation(err error) bool {
