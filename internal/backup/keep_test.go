@@ -12,6 +12,7 @@ func TestLossSinceEarlierBackup(t *testing.T) {
 	jobs := func(group string, revision uint64) Keyspace {
 		return Keyspace{Name: "jobs", Revision: revision, Source: Source{Group: group}}
 	}
+	serverless := Keyspace{Name: "jobs", Stale: true}
 	keys, pools := Part{Count: Count{Keys: 1}}, Part{pools: position{offset: 1}}
 	for name, c := range map[string]struct {
 		contents     Part
@@ -29,10 +30,31 @@ func TestLossSinceEarlierBackup(t *testing.T) {
 		"recovered with its log":   {keys, jobs("_log-1#1.0:jobs#1", 1), jobs("_log-1#1.1-a:jobs#1", later), true},
 		"unchanged since 0.5":      {keys, jobs("", later), jobs("jobs#1.1-a", later+9), false},
 		"recovered since 0.5":      {keys, jobs("", 1), jobs("jobs#1.1-a", later), true},
+		"without a server":         {keys, jobs("jobs#1.0", 1), serverless, true},
+		"still without a server":   {keys, serverless, serverless, false},
 		"another keyspace, of 0.5": {keys, Keyspace{Name: "other"}, jobs("jobs#1.1-a", later), false},
 	} {
 		c.contents.Keyspace = c.earlier
-		reason := outline{strong: []Keyspace{c.now}}.lossSince(&File{Parts: []*Part{&c.contents}})
+		s := summary{strong: []Keyspace{c.now}}
+		reason := s.lossSince(&File{Parts: []*Part{&c.contents}})
+		if (s.mayFollowLoss() && reason != "") != c.want {
+			t.Errorf("%s: got the reason %q, want one: %v", name, reason, c.want)
+		}
+	}
+}
+
+// An application may create its pool again before the operator restores a rebuilt cluster.
+func TestLossInClusterWithoutKeys(t *testing.T) {
+	keys, pools := &Part{Count: Count{Keys: 1}}, &Part{pools: position{offset: 1}}
+	for name, c := range map[string]struct {
+		earlier       *Part
+		noPools, want bool
+	}{
+		"keys, and now only pools": {keys, false, true},
+		"pools, and now nothing":   {pools, true, true},
+		"always only pools":        {pools, false, false},
+	} {
+		reason := summary{noKeys: true, noPools: c.noPools}.lossSince(&File{Parts: []*Part{c.earlier}})
 		if (reason != "") != c.want {
 			t.Errorf("%s: got the reason %q, want one: %v", name, reason, c.want)
 		}
@@ -45,7 +67,7 @@ func TestKeepFileThatCannotBeRead(t *testing.T) {
 		if err := os.WriteFile(name, []byte(contents), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if reason := (outline{emptyCluster: true}).reasonToKeep(name); (reason != "") != want {
+		if reason := (summary{noKeys: true}).reasonToKeep(name); (reason != "") != want {
 			t.Errorf("%q: got the reason %q, want it kept: %v", contents, reason, want)
 		}
 	}

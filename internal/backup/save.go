@@ -101,7 +101,7 @@ func (j *saveJob) run(ctx context.Context, out Output) error {
 	diverted, err := writeAtomically(out.Path, func(w io.Writer) (complete bool, err error) {
 		err = j.write(ctx, w, all)
 		return len(j.report.Missing) == 0, err
-	}, j.keepEarlier)
+	}, func(path string) error { return j.keepEarlier(ctx, path) })
 	j.report.File = cmp.Or(diverted, j.report.File)
 	return err
 }

@@ -53,11 +53,11 @@ func (j *saveJob) probe(ctx context.Context, info *client.KeyspaceInfo) (src str
 		src.err = err
 		return src
 	}
-	src.head.Description, err = describe.Read(ctx, j.conn, info)
+	src.head.Mode = client.StrongMode
+	group, err := j.conn.StrongInfo(ctx, info.Name)
 	if err == nil {
-		var group client.StrongInfo
-		group, err = j.conn.StrongInfo(ctx, info.Name)
 		src.head.Group = group.Group
+		src.head.Description, err = describe.ReadStrong(ctx, j.conn, info.Name, &group)
 	}
 	src.hasPools = src.head.Voters > 0 // a server has answered
 	// With AllowStale, continue even if no server can report the keyspace's configuration. A

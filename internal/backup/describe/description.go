@@ -65,18 +65,24 @@ func Read(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) (d Descr
 	if err != nil {
 		return d, err
 	}
-	voters := slices.DeleteFunc(group.Voters, func(v client.StrongVoter) bool { return v.Role != "voter" })
+	return ReadStrong(ctx, c, info.Name, &group)
+}
+
+// ReadStrong is like [Read], for a strong keyspace whose Raft group the caller has already queried.
+func ReadStrong(ctx context.Context, c *bulk.Conn, name string, group *client.StrongInfo) (d Description, err error) {
+	d.Mode = client.StrongMode
+	voters := slices.DeleteFunc(slices.Clone(group.Voters), func(v client.StrongVoter) bool { return v.Role != "voter" })
 	d.Voters = cmp.Or(group.WantedVoters, len(voters))
 	d.Quota = group.Quota
 	d.OwnLog = !reply.IsSharedLog(group.Group)
 
-	details, err := client.NewKeyspace(c, info.Name).Info(ctx)
+	details, err := client.NewKeyspace(c, name).Info(ctx)
 	if err != nil {
 		return d, fmt.Errorf("read the history period: %w", err)
 	}
 	d.setSettings(details.Settings)
 
-	fences, err := c.LocalFences(ctx, info.Name)
-	d.Consul = Moved(info.Name, fences)
+	fences, err := c.LocalFences(ctx, name)
+	d.Consul = Moved(name, fences)
 	return d, err
 }

@@ -41,8 +41,9 @@ func (a *app) backupCommand() *cobra.Command {
 			"point-in-time snapshot, and writers are not blocked. If FILE is -, the backup goes to stdout. Values bound to a node or a lease session are omitted.\n" +
 			"The backup of a secured cluster includes revocations and permissions, but no private keys. It requires read on '*'.\n\n" +
 			"The file is replaced atomically. If some keyspaces are unavailable, the others are saved and the exit code is 5; an existing\n" +
-			"FILE is then kept, and the backup is written to FILE" + backup.IncompleteSuffix + ". After a possible loss of data, the earlier\n" +
-			"backup is kept as FILE" + backup.KeptInfix + "TIME: if one of its strong keyspaces has been recovered since, or if the whole cluster is empty.",
+			"FILE is then kept, and the backup is written to FILE" + backup.IncompleteSuffix + ".\n\n" +
+			"If a strong keyspace has been recovered since the earlier backup, or the cluster has no keys, that backup may have the only copy\n" +
+			"of lost data. It is kept as FILE" + backup.KeptInfix + "TIME until you delete it. It is also kept if the file or the servers cannot be read to check this.",
 		Example: "  meshkv backup /var/backups/meshkv.backup\n  meshkv backup - --keyspaces config,net | zstd > config.zst",
 		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -7,11 +7,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -256,6 +258,32 @@ func TestBackupAfterRecoveryKeepsEarlierOne(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRecoveryDuringBackupKeepsEarlierOne(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		server, agent := all[0], all[1]
+		bed.cluster.CreateStrong("jobs", 1)
+		bed.mustOn(agent, "put", "jobs/k", "v")
+		bed.mustOn(agent, "put", "config/k", "v") // survives, so that the cluster is not empty
+		file := filepath.Join(t.TempDir(), "nightly.backup")
+		bed.mustOn(agent, "backup", file)
+		loseAndRecover := sync.OnceFunc(func() {
+			server.Config.Join = []string{agent.Node.MeshAddr()}
+			replaceDisks(server)
+			bed.mustOn(agent, "recover", "--yes", "--force")
+		})
+		conn := &bulk.Conn{Caller: callHook{agent.Client(nil), func(c *client.Call) {
+			if c.Strong != nil && c.Strong.Kind == client.CallNextPool { // after the probe, and before the keys
+				loseAndRecover()
+			}
+		}}}
+		_, err := backup.Save(t.Context(), conn, backup.Output{Path: file}, backup.SaveOptions{})
+		if kept, _ := filepath.Glob(file + backup.KeptInfix + "*"); err != nil || len(kept) != 1 {
+			t.Errorf("got %v and the kept files %v, want one", err, kept)
+		}
+	})
 }
 
 // The only server of a secured cluster is lost. A new one starts with the saved CA.

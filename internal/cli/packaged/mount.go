@@ -55,7 +55,7 @@ func (u Unit) active() bool { return u["ActiveState"] == "active" }
 // diskRecord returns the path of the file that [Service.RecordDisk] writes. systemd ignores a file with this name.
 func (s Service) diskRecord() string { return filepath.Join(s.DropIns, "data-disk") }
 
-// RecordDisk records the mount point of dir if systemd does not mount it, as with ZFS or a script.
+// RecordDisk records the mount point of dir if the unit does not require it: with ZFS, a script or a symbolic link.
 // systemd starts the unit without such a disk, whose absence otherwise looks like a directory that was emptied on purpose.
 func (s Service) RecordDisk(ctx context.Context, dir string) error {
 	target, err := filepath.EvalSymlinks(dir)
