@@ -42,6 +42,7 @@ var fixedPlans = map[string]string{
 	"restarts without space or memory":     "open servers=1 agents=1 workloads=dns fault/low-disk+agent+restart fault/memory-limit+agent+restart",
 	"DNS beside a refused clock":           "open servers=1 agents=2 workloads=dns fault/wrong-clock+agent+restart+long",
 	"DNS beside a restart without TCP":     "open servers=2 agents=1 workloads=dns fault/no-tcp-one+restart+long",
+	"a restart in an MTU black hole":       "open servers=1 agents=1 fault/black-hole:9+restart",
 	"a Consul bridge beside faults":        "open servers=1 agents=1 workloads=bridge fault/kill+agent+long fault/full-disk+agent+restart fault/cut+agent+overlap",
 	"ephemeral keys after a clock step":    "open servers=1 agents=1 workloads=owner fault/wrong-clock:7+agent+long",
 	"strong puts at a wiped server":        "open servers=3 agents=0 workloads=strong-set wipe+leftover+no-join",

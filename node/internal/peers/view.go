@@ -111,6 +111,8 @@ const reportDelay = 2 * time.Second
 // Listed returns the members to show to a user. In addition to the monitored members, these are
 // the members that only the directory knows, such as those that failed just before this node
 // started. Their status is unknown until the mesh lists them, so Listed returns them as suspect.
+// That applies even to a member with a link: through an MTU black hole, the handshake succeeds,
+// but the exchange of member lists never completes.
 func (v *View) Listed(now time.Time) []*Member {
 	if len(v.Monitored) == len(v.All) {
 		return v.All
@@ -119,7 +121,7 @@ func (v *View) Listed(now time.Time) []*Member {
 	for _, m := range v.All {
 		if !m.Unmonitored {
 			listed = append(listed, m)
-		} else if unheard := !m.Self && !m.SeenAlive && m.link.inc == 0; unheard && now.Sub(m.Since) >= reportDelay {
+		} else if unheard := !m.Self && !m.SeenAlive && m.registered(); unheard && now.Sub(m.Since) >= reportDelay {
 			suspect := *m
 			suspect.Status = mesh.StatusSuspect
 			listed = append(listed, &suspect)

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/gossip/mesh"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -87,6 +88,36 @@ func TestMemberRules(t *testing.T) {
 		m := v.Member("b")
 		if got := (rules{m.Belongs(), m.CountsForAcks("x"), m.MayHold("x"), v.Departed("b")}); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestListedIncludesUnreportedMembers(t *testing.T) {
+	entries, link := []entry{published("b", 1)}, announcing()
+	alive := []mesh.Member{listed("b", 1, mesh.StatusAlive)}
+	for _, c := range []struct {
+		name  string
+		steps []sources
+		age   time.Duration
+		want  client.MemberStatus // of member b; empty if it is not listed
+	}{
+		{"only in the directory", []sources{{entries: entries}}, reportDelay, client.MemberSuspect},
+		{"linked, but never reported", []sources{{entries: entries, links: link}}, reportDelay, client.MemberSuspect},
+		{"a link that flaps", []sources{{entries: entries, links: link}, {entries: entries}, {entries: entries, links: link}}, reportDelay, client.MemberSuspect},
+		{"joining", []sources{{entries: entries, links: link}}, reportDelay - 1, ""},
+		{"joined", []sources{{entries: entries, links: link}, {listed: alive, entries: entries, links: link}}, reportDelay, client.MemberAlive},
+		{"linked, without an entry", []sources{{links: link}}, reportDelay, ""},
+		{"linked, with an ended incarnation", []sources{{entries: []entry{closed(entries[0])}, links: link}}, reportDelay, ""},
+		{"reaped", []sources{{listed: alive, entries: entries}, {entries: entries}}, time.Hour, ""},
+	} {
+		var got client.MemberStatus
+		for _, m := range viewAfter(c.steps...).Listed(epoch.Add(c.age)) {
+			if m.Name == "b" {
+				got = m.ClientStatus()
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s: got status %q, want %q", c.name, got, c.want)
 		}
 	}
 }
