@@ -38,24 +38,38 @@ func CaptureTo(ctx context.Context, args []string, out io.Writer, adjust func(*e
 		adjust(cmd)
 	}
 	// Without /bin/sh there is no watchdog. The command then gets only the parent-death signal.
+	path := cmd.Path // a gate replaces it
+	var gate *gate
 	dog, noDog := startWatchdog(0)
 	if noDog == nil {
 		defer dog.dismiss()
+		// Without a gate, as on a system without /proc, only the command's first moment is unguarded.
+		if gate, _ = newGate(cmd, false); gate != nil {
+			defer gate.close()
+		}
 	}
 	runtime.LockOSThread() // the parent-death signal fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	if err := cmd.Start(); err != nil {
-		return 0, explainStart(cmd.Path, err)
+		return 0, explainStart(path, err)
 	}
 	group := processGroup{id: cmd.Process.Pid}
 	if noDog == nil {
 		_ = dog.watch(group.id) // fails only if the watchdog or the command has already exited
+	}
+	if gate != nil {
+		gate.open()
 	}
 	err = cmd.Wait()
 	group.signal(syscall.SIGKILL)
 	group.reapOrphans()
 	if cmd.ProcessState == nil {
 		return 0, err
+	}
+	if gate != nil {
+		if err := gate.failure(); err != nil {
+			return 0, explainStart(path, err)
+		}
 	}
 	status := cmd.ProcessState.Sys().(syscall.WaitStatus)
 	if !cmd.ProcessState.Success() && ctx.Err() != nil {

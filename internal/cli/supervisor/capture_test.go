@@ -7,9 +7,12 @@ import (
 	"errors"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 )
 
 func TestCapture(t *testing.T) {
@@ -49,4 +52,58 @@ func TestCaptureLeavesNoProcess(t *testing.T) {
 		f.Close()
 		cancel()
 	}
+}
+
+// A hookedContext calls onDone in its method Done, which exec.Cmd.Start calls again after the fork.
+type hookedContext struct {
+	context.Context
+	onDone func()
+}
+
+func (c hookedContext) Done() <-chan struct{} {
+	c.onDone()
+	return c.Context.Done()
+}
+
+// If the command ran before the watchdog knew its group, a kill of this process would leave it running.
+func TestCaptureWaitsForWatchdog(t *testing.T) {
+	marker := filepath.Join(t.TempDir(), "started")
+	var cmd *exec.Cmd
+	var early error
+	pause := sync.OnceFunc(func() {
+		time.Sleep(500 * time.Millisecond)
+		_, early = os.Stat(marker)
+	})
+	ctx := hookedContext{t.Context(), func() {
+		if cmd != nil && cmd.Process != nil {
+			pause()
+		}
+	}}
+	code, err := CaptureTo(ctx, []string{"touch", marker}, io.Discard, func(c *exec.Cmd) { cmd = c })
+	if !errors.Is(early, os.ErrNotExist) {
+		t.Errorf("the command did not wait after the fork: stat returned %v", early)
+	}
+	if _, late := os.Stat(marker); code != 0 || err != nil || late != nil {
+		t.Errorf("got %d, %v; stat returned %v", code, err, late)
+	}
+}
+
+func TestConcurrentCapturesInheritNoSocket(t *testing.T) {
+	list := func() string {
+		_, output, err := Capture(t.Context(), []string{"ls", "/dev/fd"}, 1000)
+		if err != nil {
+			t.Error(err)
+		}
+		return output
+	}
+	want := list()
+	var wg sync.WaitGroup
+	for range 16 {
+		wg.Go(func() {
+			if got := list(); got != want {
+				t.Errorf("the command has the descriptors %q, want %q", got, want)
+			}
+		})
+	}
+	wg.Wait()
 }

@@ -20,8 +20,9 @@ const gateName = "meshkv-gate"
 // binary, which waits on a socket and then executes the command. A shell cannot do that
 // job, because it changes the environment.
 type gate struct {
-	path       string // of the command
-	own, child int    // the two ends of the socket
+	path  string   // of the command
+	own   int      // this process's end of the socket
+	child *os.File // the other end
 }
 
 // init runs the child's side of a gate. It is an init function because only those are
@@ -45,7 +46,10 @@ func init() {
 }
 
 // newGate changes cmd so that it starts behind a gate. The caller must close the gate.
-func newGate(cmd *exec.Cmd) (*gate, error) {
+//
+// If keepFiles is true, the command still inherits every descriptor that the user has passed to this
+// process. No other command may then start before the gate is closed, because it would inherit the socket.
+func newGate(cmd *exec.Cmd, keepFiles bool) (*gate, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -53,19 +57,27 @@ func newGate(cmd *exec.Cmd) (*gate, error) {
 	if runtime.GOOS == "linux" {
 		self = "/proc/self/exe" // still this binary if an upgrade has replaced the file
 	}
-	// The child inherits its end under the same number. ExtraFiles would overwrite the
-	// descriptors that the user passes to the command.
+	if _, err := os.Stat(self); err != nil {
+		return nil, err
+	}
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM, 0)
 	if err != nil {
 		return nil, os.NewSyscallError("socketpair", err)
 	}
-	g := &gate{path: cmd.Path, own: ends[0], child: ends[1]}
+	g := &gate{path: cmd.Path, own: ends[0], child: os.NewFile(uintptr(ends[1]), "gate")}
 	syscall.CloseOnExec(g.own)
 	if err := syscall.SetNonblock(g.own, true); err != nil {
 		g.close()
 		return nil, err
 	}
-	cmd.Path, cmd.Args = self, append([]string{gateName, strconv.Itoa(g.child), g.path}, cmd.Args...)
+	fd := ends[1]
+	if !keepFiles {
+		syscall.CloseOnExec(fd)
+		fd, cmd.ExtraFiles = 3+len(cmd.ExtraFiles), append(cmd.ExtraFiles, g.child)
+	}
+	cmd.Path, cmd.Args = self, append([]string{gateName, strconv.Itoa(fd), g.path}, cmd.Args...)
 	return g, nil
 }
 
@@ -86,5 +98,5 @@ func (g *gate) failure() error {
 
 func (g *gate) close() {
 	syscall.Close(g.own)
-	syscall.Close(g.child)
+	g.child.Close()
 }
