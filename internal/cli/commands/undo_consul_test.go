@@ -66,6 +66,53 @@ func TestUndoKeepsConcurrentDeleteOfConsulFlags(t *testing.T) {
 	}
 }
 
+// A native write leaves the flags, but a concurrent Consul write replaces them. The value that wins must keep its own.
+func TestUndoRestoresFlagsOverConcurrentConsulWrite(t *testing.T) {
+	for _, command := range []string{"undo config/db/ --since", "undo config --since", "keyspace rollback config --to"} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				server := bed.newAgent("near").withFlags("--server", "--bootstrap-servers", "near")
+				agent := bed.newAgent("far", server.bind)
+				near, far := server.startWithConsul(), agent.startWithConsul()
+				const before = "app/db/a=1:1 app/db/b=1:2 app/db/c=1:3 app/db/d=1:4"
+				near.write(before)
+				near.move(true)
+				nodetest.Settle(10 * time.Second)
+				since := near.now()
+				near.write("app/db/c=1:3 app/db/d=1:9")
+				near.run("del --prefix config/db/ --yes")
+				near.run("put config/db/b 2")
+				nodetest.Settle(time.Second)
+				bed.cutOff(server.sys.machine.Name(), agent.sys.machine.Name())
+				far.write("app/db/a=3:5 app/db/b app/db/c=3:0 app/db/d=3:6")
+				nodetest.Settle(time.Second)
+				near.run(command+" "+since).expect(t, codeOK, " put, 0 deleted, ", " 0 skipped")
+				bed.cluster.Net.Heal()
+				nodetest.Settle(time.Minute)
+				near.want(before)
+				far.want(before)
+			})
+		})
+	}
+}
+
+// The flags that an undo has written again do not keep a second undo from going back further.
+func TestSecondUndoRevertsRewrittenConsulFlags(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/k=1:1")
+		b.move(true)
+		first := b.now()
+		b.write("app/k=2:2")
+		second := b.now()
+		b.run("del config/k")
+		b.run("undo config/k --since " + second)
+		b.want("app/k=2:2")
+		b.run("undo config/k --since " + first + " --until " + second)
+		b.want("app/k=1:1")
+	})
+}
+
 func TestUndoAcrossMoveOfConsulPrefix(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		b := newConsulBed(t, bed, "host-1")

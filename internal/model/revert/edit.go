@@ -57,6 +57,12 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	return e, ""
 }
 
+// Rewrite returns the plan that writes the cell keep again, in place of the live cells of its element.
+func Rewrite(live []*crdt.Cell, keep *crdt.Cell) Plan {
+	element := &scope{paths: []string{keep.Path}, kinds: 1 << keep.Kind}
+	return Plan{Action: undo.Put, Exists: true, Edit: Edit{Key: keep.Key, Remove: live, Add: []crdt.Cell{copyOf(keep)}, expect: live, scope: element}}
+}
+
 // removeSelected sets e.Remove, and returns the live cells that stay. A cell that was there before
 // the run stays, such as a concurrent value that the run has hidden but not replaced.
 func (u *unit) removeSelected(e *Edit, have, want Value) (kept []*crdt.Cell) {

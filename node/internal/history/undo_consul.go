@@ -159,6 +159,32 @@ func (u *undoer) planFlags(ctx context.Context) error {
 	return nil
 }
 
+// planRewritesOfFlags returns a write for each put among writes whose value still has its flags, as after
+// a native delete. Like a Consul put, the undo writes them again. Otherwise a concurrent Consul write
+// would replace the flags, although it loses the value.
+//
+// The results must be applied after writes. One whose field has been reverted by then has no effect.
+func (u *undoer) planRewritesOfFlags(writes []*repair.Write) (rewrites []*repair.Write) {
+	if u.consul.scan == nil {
+		return nil
+	}
+	for _, w := range writes {
+		if w.Action != undo.Put || w.Want.Kind != crdt.KindRegister {
+			continue
+		}
+		field := consulmount.Field(w.Key)
+		path, _ := crdt.FieldPath(field) // a hash is a valid name
+		live := u.replica.Keyspace.Undo().CellsAt(consulmount.FlagsKey, path)
+		for _, c := range live {
+			if (consulmount.Flags{field: string(c.Value)}).Of(w.Key, w.Want.Parts[0].Value) != 0 {
+				rewrites = append(rewrites, &repair.Write{Key: c.Key, Plan: revert.Rewrite(live, c)})
+				break
+			}
+		}
+	}
+	return rewrites
+}
+
 // lostFlagsLater reports whether a change that is not selected has removed the flags of a deleted key.
 func (u *undoer) lostFlagsLater(field string, k flaggedKey) bool {
 	flags := u.consul.scan.flags[field]

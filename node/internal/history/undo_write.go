@@ -29,10 +29,17 @@ func (u *undoer) withOwnName(ctx context.Context) context.Context {
 // execute writes u.keys; replan is as in repair.Apply. If a write is refused after others have succeeded,
 // the page ends there, so that the client learns what was done. The next page then returns the error.
 func (u *undoer) execute(ctx context.Context, replan func(*repair.Write)) error {
+	var writes []*repair.Write
+	for i := range u.keys {
+		if w := &u.keys[i].Write; w.Pending() {
+			writes = append(writes, w)
+		}
+	}
+	writes = append(writes, u.planRewritesOfFlags(writes)...)
 	var batch repair.Batch
 	var err error
-	for i := 0; i < len(u.keys) && err == nil; i++ {
-		if w := &u.keys[i].Write; w.Pending() && batch.Add(w) {
+	for i := 0; i < len(writes) && err == nil; i++ {
+		if batch.Add(writes[i]) {
 			err = u.apply(ctx, batch.Take(), replan)
 		}
 	}
