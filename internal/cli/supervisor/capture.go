@@ -37,14 +37,14 @@ func CaptureTo(ctx context.Context, args []string, out io.Writer, adjust func(*e
 	if adjust != nil {
 		adjust(cmd)
 	}
-	// Without /bin/sh there is no watchdog. The command then gets only the parent-death signal.
 	path := cmd.Path // a gate replaces it
 	var gate *gate
+	// Without /bin/sh there is no watchdog. The command then gets only the parent-death signal.
 	dog, noDog := startWatchdog(0)
 	if noDog == nil {
 		defer dog.dismiss()
 		// Without a gate, as on a system without /proc, only the command's first moment is unguarded.
-		if gate, _ = newGate(cmd, false); gate != nil {
+		if gate, _ = newGate(cmd); gate != nil {
 			defer gate.close()
 		}
 	}

@@ -107,3 +107,11 @@ func TestConcurrentCapturesInheritNoSocket(t *testing.T) {
 	}
 	wg.Wait()
 }
+
+func TestCaptureHasEmptyInput(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	if code, output, err := Capture(ctx, []string{"cat"}, 100); code != 0 || output != "" || err != nil {
+		t.Errorf("got %d, %q, %v", code, output, err)
+	}
+}

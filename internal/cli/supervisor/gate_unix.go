@@ -3,11 +3,14 @@
 package supervisor
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"runtime"
 	"strconv"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // gateName is the first argument of a process that acts as a gate.
@@ -36,6 +39,12 @@ func init() {
 	if err != nil {
 		return
 	}
+	if fd == syscall.Stdin {
+		if fd, err = detachStdin(); err != nil {
+			fmt.Fprintln(os.Stderr, "meshkv: redirect the command's input:", err)
+			os.Exit(1)
+		}
+	}
 	syscall.CloseOnExec(fd)
 	socket := os.NewFile(uintptr(fd), "gate")
 	if _, err := socket.Read(make([]byte, 1)); err == nil { // otherwise the supervisor has died
@@ -45,11 +54,25 @@ func init() {
 	os.Exit(1)
 }
 
+// detachStdin moves the standard input to a new descriptor, and puts the null device in its place.
+func detachStdin() (fd int, err error) {
+	null, err := os.Open(os.DevNull)
+	if err != nil {
+		return 0, err
+	}
+	defer null.Close()
+	if fd, err = unix.Dup(syscall.Stdin); err != nil {
+		return 0, err
+	}
+	return fd, unix.Dup2(int(null.Fd()), syscall.Stdin)
+}
+
 // newGate changes cmd so that it starts behind a gate. The caller must close the gate.
 //
-// If keepFiles is true, the command still inherits every descriptor that the user has passed to this
-// process. No other command may then start before the gate is closed, because it would inherit the socket.
-func newGate(cmd *exec.Cmd, keepFiles bool) (*gate, error) {
+// The child receives the socket as its standard input if cmd has none. Otherwise it inherits the socket
+// under the same number, as would any other command that starts before the gate is closed. ExtraFiles
+// would overwrite the descriptors that the user passes to the command.
+func newGate(cmd *exec.Cmd) (*gate, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -73,9 +96,9 @@ func newGate(cmd *exec.Cmd, keepFiles bool) (*gate, error) {
 		return nil, err
 	}
 	fd := ends[1]
-	if !keepFiles {
+	if cmd.Stdin == nil {
 		syscall.CloseOnExec(fd)
-		fd, cmd.ExtraFiles = 3+len(cmd.ExtraFiles), append(cmd.ExtraFiles, g.child)
+		fd, cmd.Stdin = syscall.Stdin, g.child
 	}
 	cmd.Path, cmd.Args = self, append([]string{gateName, strconv.Itoa(fd), g.path}, cmd.Args...)
 	return g, nil

@@ -92,7 +92,7 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 	if o.Watchdog != nil && !isInit() && (runtime.GOOS != "windows" || o.Grace > 0) {
 		if dog, err = startWatchdog(cmp.Or(o.KillAfter, DefaultKillAfter)); err == nil {
 			defer dog.dismiss()
-			gate, err = newGate(cmd, true)
+			gate, err = newGate(cmd)
 		}
 		if err != nil {
 			o.Watchdog(err)

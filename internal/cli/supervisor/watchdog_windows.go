@@ -48,7 +48,7 @@ func (w *watchdog) dismiss() { windows.CloseHandle(w.job) }
 // The command therefore runs for a moment before it joins the watchdog's job.
 type gate struct{}
 
-func newGate(*exec.Cmd, bool) (*gate, error) { return new(gate), nil }
-func (*gate) open()                          {}
-func (*gate) failure() error                 { return nil }
-func (*gate) close()                         {}
+func newGate(*exec.Cmd) (*gate, error) { return new(gate), nil }
+func (*gate) open()                    {}
+func (*gate) failure() error           { return nil }
+func (*gate) close()                   {}
