@@ -66,31 +66,100 @@ func TestUndoKeepsConcurrentDeleteOfConsulFlags(t *testing.T) {
 	}
 }
 
+// A consulPair is two nodes with a moved Consul prefix.
+type consulPair struct {
+	near, far *consulBed
+	cut       func() // separates the two nodes
+}
+
+func newConsulPair(bed *testbed, entries string) consulPair {
+	server := bed.newAgent("near").withFlags("--server", "--bootstrap-servers", "near")
+	agent := bed.newAgent("far", server.bind)
+	p := consulPair{server.startWithConsul(), agent.startWithConsul(), func() {
+		nodetest.Settle(5 * time.Second)
+		bed.cutOff(server.sys.machine.Name(), agent.sys.machine.Name())
+	}}
+	p.near.write(entries)
+	p.near.move(true)
+	nodetest.Settle(10 * time.Second)
+	return p
+}
+
+// healAndWant ends the partition, and checks the keys at both nodes.
+func (p consulPair) healAndWant(entries string) {
+	p.near.t.Helper()
+	p.near.cluster.Net.Heal()
+	nodetest.Settle(time.Minute)
+	p.near.want(entries)
+	p.far.want(entries)
+}
+
 // A native write leaves the flags, but a concurrent Consul write replaces them. The value that wins must keep its own.
 func TestUndoRestoresFlagsOverConcurrentConsulWrite(t *testing.T) {
 	for _, command := range []string{"undo config/db/ --since", "undo config --since", "keyspace rollback config --to"} {
 		t.Run(command, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
-				server := bed.newAgent("near").withFlags("--server", "--bootstrap-servers", "near")
-				agent := bed.newAgent("far", server.bind)
-				near, far := server.startWithConsul(), agent.startWithConsul()
 				const before = "app/db/a=1:1 app/db/b=1:2 app/db/c=1:3 app/db/d=1:4"
-				near.write(before)
-				near.move(true)
-				nodetest.Settle(10 * time.Second)
-				since := near.now()
-				near.write("app/db/c=1:3 app/db/d=1:9")
-				near.run("del --prefix config/db/ --yes")
-				near.run("put config/db/b 2")
+				p := newConsulPair(bed, before)
+				since := p.near.now()
+				p.near.write("app/db/c=1:3 app/db/d=1:9")
+				p.near.run("del --prefix config/db/ --yes")
+				p.near.run("put config/db/b 2")
+				p.cut()
+				p.far.write("app/db/a=3:5 app/db/b app/db/c=3:0 app/db/d=3:6")
 				nodetest.Settle(time.Second)
-				bed.cutOff(server.sys.machine.Name(), agent.sys.machine.Name())
-				far.write("app/db/a=3:5 app/db/b app/db/c=3:0 app/db/d=3:6")
+				p.near.run(command+" "+since).expect(t, codeOK, " put, 0 deleted, ", " 0 skipped")
+				p.healAndWant(before)
+			})
+		})
+	}
+}
+
+func TestInterruptedUndoRestoresConsulFlags(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		const before = "app/db/a=1:1 app/db/b=1:2 app/db/c=1:3 app/db/d=1:4"
+		p := newConsulPair(bed, before)
+		since := p.near.now()
+		p.near.run("del --prefix config/db/ --yes")
+		p.near.run("keyspace set config --max-keys 3")
+		p.cut()
+		p.far.write("app/db/a=3:5")
+		nodetest.Settle(time.Second)
+		if r := bed.command("undo", "config/db/", "--since", since, "--addr", p.near.api).run(); r.code == codeOK {
+			t.Fatalf("the undo has exceeded the limit:\n%s", r.stdout)
+		}
+		p.near.run("keyspace set config --max-keys 100")
+		nodetest.Settle(time.Second)
+		p.near.run("undo config/db/ --since " + since)
+		p.healAndWant(before)
+	})
+}
+
+func TestUndoKeepsConsulFlagsThatWonAConflict(t *testing.T) {
+	all := func(entry string) string {
+		var entries []string
+		for i := range 300 { // only a large map lists the cells of a field in arbitrary order
+			entries = append(entries, fmt.Sprintf("app/db/%03d=%s", i, entry))
+		}
+		return strings.Join(entries, " ")
+	}
+	for _, winner := range []string{"near", "far"} {
+		t.Run(winner, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				p := newConsulPair(bed, all("0:1"))
+				first, second := p.near, p.far
+				if winner == "near" {
+					first, second = second, first
+				}
+				p.cut()
+				first.write(all("1:5"))
 				nodetest.Settle(time.Second)
-				near.run(command+" "+since).expect(t, codeOK, " put, 0 deleted, ", " 0 skipped")
-				bed.cluster.Net.Heal()
-				nodetest.Settle(time.Minute)
-				near.want(before)
-				far.want(before)
+				second.write(all("1:7"))
+				p.healAndWant(all("1:7"))
+				since := p.near.now()
+				p.near.run("del --prefix config/db/ --yes")
+				p.near.run("undo config/db/ --yes --since " + since)
+				p.near.want(all("1:7"))
 			})
 		})
 	}

@@ -57,7 +57,7 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	return e, ""
 }
 
-// Rewrite returns the plan that writes the cell keep again, in place of the live cells of its element.
+// Rewrite returns the plan that replaces live, the cells of one element, with a new copy of keep.
 func Rewrite(live []*crdt.Cell, keep *crdt.Cell) Plan {
 	element := &scope{paths: []string{keep.Path}, kinds: 1 << keep.Kind}
 	return Plan{Action: undo.Put, Exists: true, Edit: Edit{Key: keep.Key, Remove: live, Add: []crdt.Cell{copyOf(keep)}, expect: live, scope: element}}

@@ -159,27 +159,26 @@ func (u *undoer) planFlags(ctx context.Context) error {
 	return nil
 }
 
-// planRewritesOfFlags returns a write for each put among writes whose value still has its flags, as after
-// a native delete. Like a Consul put, the undo writes them again. Otherwise a concurrent Consul write
-// would replace the flags, although it loses the value.
+// planRewritesOfFlags returns, for each of writes, the write that stores the key's flags again, or nil.
+// A native delete or put leaves the flags, so the undo has nothing to revert there. Without the rewrite,
+// a concurrent Consul write would replace the flags, although it loses the value.
 //
-// The results must be applied after writes. One whose field has been reverted by then has no effect.
-func (u *undoer) planRewritesOfFlags(writes []*repair.Write) (rewrites []*repair.Write) {
-	if u.consul.scan == nil {
-		return nil
-	}
-	for _, w := range writes {
-		if w.Action != undo.Put || w.Want.Kind != crdt.KindRegister {
+// The rewrites must be applied after writes. A rewrite has no effect if its field has been reverted by then.
+func (u *undoer) planRewritesOfFlags(writes []*repair.Write) []*repair.Write {
+	rewrites := make([]*repair.Write, len(writes))
+	for i, w := range writes {
+		if u.consul.scan == nil || w.Action != undo.Put || w.Want.Kind != crdt.KindRegister {
 			continue
 		}
 		field := consulmount.Field(w.Key)
 		path, _ := crdt.FieldPath(field) // a hash is a valid name
 		live := u.replica.Keyspace.Undo().CellsAt(consulmount.FlagsKey, path)
-		for _, c := range live {
-			if (consulmount.Flags{field: string(c.Value)}).Of(w.Key, w.Want.Parts[0].Value) != 0 {
-				rewrites = append(rewrites, &repair.Write{Key: c.Key, Plan: revert.Rewrite(live, c)})
-				break
-			}
+		ofValue := slices.DeleteFunc(slices.Clone(live), func(c *crdt.Cell) bool {
+			return consulmount.Flags{field: string(c.Value)}.Of(w.Key, w.Want.Parts[0].Value) == 0
+		})
+		if len(ofValue) > 0 {
+			newest := slices.MaxFunc(ofValue, (*crdt.Cell).Compare)
+			rewrites[i] = &repair.Write{Key: consulmount.FlagsKey, Plan: revert.Rewrite(live, newest)}
 		}
 	}
 	return rewrites

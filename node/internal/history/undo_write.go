@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -29,23 +30,18 @@ func (u *undoer) withOwnName(ctx context.Context) context.Context {
 // execute writes u.keys; replan is as in repair.Apply. If a write is refused after others have succeeded,
 // the page ends there, so that the client learns what was done. The next page then returns the error.
 func (u *undoer) execute(ctx context.Context, replan func(*repair.Write)) error {
-	var writes []*repair.Write
+	writes := make([]*repair.Write, len(u.keys))
 	for i := range u.keys {
-		if w := &u.keys[i].Write; w.Pending() {
-			writes = append(writes, w)
+		writes[i] = &u.keys[i].Write
+	}
+	rewrites := u.planRewritesOfFlags(writes)
+	err := u.applyAll(ctx, writes, replan)
+	for i, w := range writes {
+		if !w.Applied {
+			rewrites[i] = nil
 		}
 	}
-	writes = append(writes, u.planRewritesOfFlags(writes)...)
-	var batch repair.Batch
-	var err error
-	for i := 0; i < len(writes) && err == nil; i++ {
-		if batch.Add(writes[i]) {
-			err = u.apply(ctx, batch.Take(), replan)
-		}
-	}
-	if err == nil {
-		err = u.apply(ctx, batch.Take(), replan)
-	}
+	err = cmp.Or(err, u.applyAll(ctx, rewrites, nil)) // even after an error: a retry would not write these keys again
 	written := slices.ContainsFunc(u.keys, func(k plannedKey) bool { return k.Applied })
 	if err != nil {
 		next := slices.IndexFunc(u.keys, func(k plannedKey) bool { return k.Pending() })
@@ -59,6 +55,19 @@ func (u *undoer) execute(ctx context.Context, replan func(*repair.Write)) error 
 		u.awaitReplicas(ctx)
 	}
 	return nil
+}
+
+// applyAll applies the pending writes in batches, and stops at the first error. It ignores nil writes.
+func (u *undoer) applyAll(ctx context.Context, writes []*repair.Write, replan func(*repair.Write)) error {
+	var batch repair.Batch
+	for _, w := range writes {
+		if w != nil && w.Pending() && batch.Add(w) {
+			if err := u.apply(ctx, batch.Take(), replan); err != nil {
+				return err
+			}
+		}
+	}
+	return u.apply(ctx, batch.Take(), replan)
 }
 
 func (u *undoer) apply(ctx context.Context, batch []*repair.Write, replan func(*repair.Write)) error {
