@@ -25,6 +25,15 @@ func (r *faultRun) watchedMaps() *feature {
 		keyspace string
 	}
 	open := make(map[mapID]*client.Map) // only the test's goroutine uses it
+	revocations := make(map[mapID]int)  // of the map's node, when the map was opened
+	// needsOpening reports whether a map is missing, or has ended for a valid reason.
+	needsOpening := func(id mapID) bool {
+		if open[id] == nil {
+			return true
+		}
+		err, revoked := open[id].Err(), id.host.node.revocations > revocations[id]
+		return errors.Is(err, client.ErrNoKeyspace) || revoked && errors.Is(err, client.ErrDenied)
+	}
 	return &feature{
 		name: "watched-maps",
 		setUp: func() {
@@ -38,8 +47,8 @@ func (r *faultRun) watchedMaps() *feature {
 			for _, h := range r.hosts {
 				for _, name := range r.featureSpaces().With(stateSpace) {
 					id, ks := mapID{h, name}, client.NewKeyspace(h.conn, name)
-					if open[id] == nil || errors.Is(open[id].Err(), client.ErrNoKeyspace) { // the removal of a keyspace may end its maps
-						open[id] = client.NewMap(ks, "", nil)
+					if needsOpening(id) {
+						open[id], revocations[id] = client.NewMap(ks, "", nil), h.node.revocations
 					}
 					if err := compareMap(ctx, open[id], ks); err != nil {
 						return fmt.Errorf("the map of %s on %s: %w", name, h.node, err)

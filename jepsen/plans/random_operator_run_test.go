@@ -170,9 +170,10 @@ type managedNode struct {
 	partial       bool // the node replicates only mainSpace and eventualSpace
 	// bootstrap holds the flags with which the node created the cluster. They stay in
 	// its configuration until a step removes them.
-	bootstrap []string
-	joinToken string // empty unless secured; like bootstrap, it stays in the configuration
-	enrolls   bool   // the next start must obtain a certificate with joinToken
+	bootstrap   []string
+	joinToken   string // empty unless secured; like bootstrap, it stays in the configuration
+	enrolls     bool   // the next start must obtain a certificate with joinToken
+	revocations int    // how often "meshkv revoke" has named it
 
 	sys   *clitest.System
 	addr  string // for --addr: the admin socket of a secured node, or else the API

@@ -544,6 +544,7 @@ func (r *operatorRun) revoke(s operator.Step) (skipped string) {
 	r.load.burst()
 	n.setStopping(true)
 	r.must(admin, "revoke", n.name)
+	n.revocations++
 	r.awaitExit(n)
 	r.oracle.Crash(n.name, time.Now())
 	if r.tryStart(n, r.otherServers(n)) {
