@@ -223,7 +223,7 @@ func (m *Map) Done() <-chan struct{} { return m.done }
 
 // Err returns nil while the map is being updated. Afterwards it returns ErrClosed, if the map, its
 // Client or its embedded node was closed, or else the permanent error with which the keyspace
-// rejected the watch.
+// rejected the watch, such as ErrDenied after the client or its node was revoked.
 func (m *Map) Err() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -25,7 +25,7 @@ func (r *faultRun) watchedMaps() *feature {
 		keyspace string
 	}
 	open := make(map[mapID]*client.Map) // only the test's goroutine uses it
-	revocations := make(map[mapID]int)  // of the map's node, when the map was opened
+	revocations := make(map[mapID]int)  // of the map's node, when the map was last up to date
 	// needsOpening reports whether a map is missing, or has ended for a valid reason.
 	needsOpening := func(id mapID) bool {
 		if open[id] == nil {
@@ -48,11 +48,12 @@ func (r *faultRun) watchedMaps() *feature {
 				for _, name := range r.featureSpaces().With(stateSpace) {
 					id, ks := mapID{h, name}, client.NewKeyspace(h.conn, name)
 					if needsOpening(id) {
-						open[id], revocations[id] = client.NewMap(ks, "", nil), h.node.revocations
+						open[id] = client.NewMap(ks, "", nil)
 					}
 					if err := compareMap(ctx, open[id], ks); err != nil {
 						return fmt.Errorf("the map of %s on %s: %w", name, h.node, err)
 					}
+					revocations[id] = h.node.revocations
 				}
 			}
 			return nil
