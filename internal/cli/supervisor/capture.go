@@ -43,7 +43,7 @@ func CaptureTo(ctx context.Context, args []string, out io.Writer, adjust func(*e
 	dog, noDog := startWatchdog(0)
 	if noDog == nil {
 		defer dog.dismiss()
-		// Without a gate, as on a system without /proc, only the command's first moment is unguarded.
+		// Without a gate, as on a system without /proc, the command is unguarded until the watchdog knows its group.
 		if gate, _ = newGate(cmd); gate != nil {
 			defer gate.close()
 		}

@@ -161,7 +161,7 @@ func (u *undoer) planFlags(ctx context.Context) error {
 
 // planRewritesOfFlags returns, for each of writes, the write that stores the key's flags again, or nil.
 // A native delete or put leaves the flags, so the undo has nothing to revert there. Without the rewrite,
-// a concurrent Consul write would replace the flags, although it loses the value.
+// a concurrent Consul write would replace the flags, although its value loses the conflict.
 //
 // The rewrites must be applied after writes. A rewrite has no effect if its field has been reverted by then.
 func (u *undoer) planRewritesOfFlags(writes []*repair.Write) []*repair.Write {
