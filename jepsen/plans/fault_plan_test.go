@@ -35,6 +35,7 @@ var fixedPlans = map[string]string{
 	"flags in an undo of all keys":         "open servers=2 agents=0 workloads=files,consul-prefix fault/loss-10 fault/seed-only backup mistake/consul-prefix push:3 undo/consul-prefix+whole",
 	"flags in an undo beside a mute node":  "open servers=3 agents=0 workloads=consul-prefix fault/one-mute:4+overlap undo/consul-prefix",
 	"maps on a revoked node":               "secured servers=1 agents=1 workloads=watched-maps revoke+agent",
+	"too many voters for starved servers":  "open servers=3 agents=0 fault/starved-all:9+overlap set-voters",
 	"a boot after a refused push":          "open servers=1 agents=0 workloads=files reboot+unloadable",
 	"a boot after a missed push":           "open servers=1 agents=1 workloads=files reboot+agent+lagging+unloadable reboot+agent+lagging",
 	"a boot into an untried push":          "open servers=1 agents=1 workloads=files reboot+lagging+unloadable+whole",

@@ -259,10 +259,15 @@ func (r *operatorRun) shrink(s operator.Step) (skipped string) {
 	return ""
 }
 
-// changeVoters runs a command that must succeed or refuse, and reports which it did.
+// changeVoters runs a command that must succeed or refuse, and reports which it did. If a fault
+// leaves the outcome unknown, it repeats the command once.
 func (r *operatorRun) changeVoters(at *managedNode, args ...string) bool {
 	r.load.burst()
-	res := r.run(at, append(args, "--timeout", procedureTimeout.String())...)
+	command := append(slices.Clip(args), "--timeout", procedureTimeout.String())
+	res := r.run(at, command...)
+	if res.code == codeError && strings.Contains(res.stderr, client.ErrUnknownOutcome.Error()) {
+		res = r.run(at, command...)
+	}
 	if res.code != codeOK && res.code != codeConflict && res.code != codeUnavailable {
 		r.failf(operator.Stuck, "meshkv %s neither finishes nor refuses: exit %d: %s", strings.Join(args, " "), res.code, display.OneLine(res.stderr))
 	}
