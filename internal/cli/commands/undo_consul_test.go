@@ -135,6 +135,49 @@ func TestInterruptedUndoRestoresConsulFlags(t *testing.T) {
 	})
 }
 
+// Flags that a Consul client has changed may be reverted after their values.
+func TestRepeatedUndoRevertsChangedConsulFlags(t *testing.T) {
+	for _, c := range []struct{ command, limit, raised string }{
+		{"undo config --since", "--max-keys 4", "--max-keys 100"},
+		{"keyspace rollback config --to", "--max-keys 4", "--max-keys 100"},
+		{"undo config/db/ --timeout 500ms --since", "--rate 1", "--rate 100"},
+	} {
+		t.Run(c.command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				const before = "app/db/a=1:1 app/db/b=1:2 app/db/c=1:3 app/db/d=1:4"
+				p := newConsulPair(bed, before)
+				undo := c.command + " " + p.near.now()
+				p.near.write("app/db/a=2:7 app/db/b app/db/c app/db/d")
+				p.near.run("keyspace set config " + c.limit)
+				nodetest.Settle(time.Second)
+				if r := bed.command(append(strings.Fields(undo), "--addr", p.near.api)...).run(); r.code == codeOK {
+					t.Fatalf("the undo was not interrupted:\n%s", r.stdout)
+				}
+				p.near.run("keyspace set config " + c.raised)
+				nodetest.Settle(time.Second)
+				p.near.run(undo)
+				p.healAndWant(before)
+			})
+		})
+	}
+}
+
+// The rate limit admits only the first write, so it stands in for a crash right after that write.
+func TestUndoWritesValueAndConsulFlagsAtomically(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		const before = "app/db/a=1:1"
+		p := newConsulPair(bed, before)
+		since := p.near.now()
+		p.near.run("del config/db/a")
+		p.cut()
+		p.far.write("app/db/a=3:5")
+		p.near.run("keyspace set config --rate 1")
+		nodetest.Settle(time.Second)
+		bed.command("undo", "config/db/", "--since", since, "--addr", p.near.api).run()
+		p.healAndWant(before)
+	})
+}
+
 func TestUndoKeepsConsulFlagsThatWonAConflict(t *testing.T) {
 	all := func(entry string) string {
 		var entries []string

@@ -17,6 +17,8 @@ type Edit struct {
 	expect []*crdt.Cell // the live cells on which the plan is based
 	scope  *scope       // what expect covers; nil for the whole key
 
+	renewed []*crdt.Cell // the last cells of Remove, which belong to another key; see Renew
+
 	counterEdit
 	setExpiry bool
 	deadline  int64
@@ -57,10 +59,11 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	return e, ""
 }
 
-// Rewrite returns the plan that replaces live, the cells of one element, with a new copy of keep.
-func Rewrite(live []*crdt.Cell, keep *crdt.Cell) Plan {
-	element := &scope{paths: []string{keep.Path}, kinds: 1 << keep.Kind}
-	return Plan{Action: undo.Put, Exists: true, Edit: Edit{Key: keep.Key, Remove: live, Add: []crdt.Cell{copyOf(keep)}, expect: live, scope: element}}
+// Renew makes e also replace live, the cells of one element of another key, with a new copy of keep.
+// The element then wins the same conflicts as e's value. It is written in the same op, unless the value
+// fills that op. Renew may be called once.
+func (e *Edit) Renew(live []*crdt.Cell, keep *crdt.Cell) {
+	e.Remove, e.Add, e.renewed = append(e.Remove, live...), append(e.Add, copyOf(keep)), live
 }
 
 // removeSelected sets e.Remove, and returns the live cells that stay. A cell that was there before
@@ -150,7 +153,8 @@ func (e *Edit) Holds(cells crdt.Cells) bool {
 		}
 		live = slices.DeleteFunc(live, func(c *crdt.Cell) bool { return !isElement(c) })
 	}
-	return len(live) == len(e.expect) && !slices.ContainsFunc(e.expect, func(c *crdt.Cell) bool { return cells.ByDot(c.Dot) == nil })
+	gone := func(c *crdt.Cell) bool { return cells.ByDot(c.Dot) == nil }
+	return len(live) == len(e.expect) && !slices.ContainsFunc(e.expect, gone) && !slices.ContainsFunc(e.renewed, gone)
 }
 
 // A scope limits an [Edit] to some elements of a set or map.
@@ -200,6 +204,9 @@ func (e *Edit) Drafts() iter.Seq[func(*crdt.Draft) error] {
 				if bytes += size(&add[adds]); bytes > crdt.MaxBatchBytes && adds > 0 {
 					break
 				}
+			}
+			if adds < len(add) { // a renewed element stays until the op that adds its copy
+				removes = min(removes, len(remove)-len(e.renewed))
 			}
 			last = removes == len(remove) && adds == len(add)
 			if !yield(func(d *crdt.Draft) error { return d.Rewrite(remove[:removes], add[:adds]) }) {

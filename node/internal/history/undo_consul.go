@@ -159,29 +159,22 @@ func (u *undoer) planFlags(ctx context.Context) error {
 	return nil
 }
 
-// planRewritesOfFlags returns, for each of writes, the write that stores the key's flags again, or nil.
-// A native delete or put leaves the flags, so the undo has nothing to revert there. Without the rewrite,
-// a concurrent Consul write would replace the flags, although its value loses the conflict.
-//
-// The rewrites must be applied after writes. A rewrite has no effect if its field has been reverted by then.
-func (u *undoer) planRewritesOfFlags(writes []*repair.Write) []*repair.Write {
-	rewrites := make([]*repair.Write, len(writes))
-	for i, w := range writes {
-		if u.consul.scan == nil || w.Action != undo.Put || w.Want.Kind != crdt.KindRegister {
-			continue
-		}
-		field := consulmount.Field(w.Key)
-		path, _ := crdt.FieldPath(field) // a hash is a valid name
-		live := u.replica.Keyspace.Undo().CellsAt(consulmount.FlagsKey, path)
-		ofValue := slices.DeleteFunc(slices.Clone(live), func(c *crdt.Cell) bool {
-			return consulmount.Flags{field: string(c.Value)}.Of(w.Key, w.Want.Parts[0].Value) == 0
-		})
-		if len(ofValue) > 0 {
-			newest := slices.MaxFunc(ofValue, (*crdt.Cell).Compare)
-			rewrites[i] = &repair.Write{Key: consulmount.FlagsKey, Plan: revert.Rewrite(live, newest)}
-		}
+// renewFlags makes a put store the key's flags again, together with the value. A native delete or
+// put leaves the flags, so the undo has nothing to revert there. If they were not renewed, a concurrent
+// Consul write would replace them, although its value loses the conflict.
+func (u *undoer) renewFlags(w *repair.Write) {
+	if u.consul.scan == nil || w.Action != undo.Put || w.Want.Kind != crdt.KindRegister {
+		return
 	}
-	return rewrites
+	field := consulmount.Field(w.Key)
+	path, _ := crdt.FieldPath(field) // a hash is a valid name
+	live := u.replica.Keyspace.Undo().CellsAt(consulmount.FlagsKey, path)
+	ofValue := slices.DeleteFunc(slices.Clone(live), func(c *crdt.Cell) bool {
+		return consulmount.Flags{field: string(c.Value)}.Of(w.Key, w.Want.Parts[0].Value) == 0
+	})
+	if len(ofValue) > 0 {
+		w.Edit.Renew(live, slices.MaxFunc(ofValue, (*crdt.Cell).Compare))
+	}
 }
 
 // lostFlagsLater reports whether a change that is not selected has removed the flags of a deleted key.
@@ -192,13 +185,16 @@ func (u *undoer) lostFlagsLater(field string, k flaggedKey) bool {
 	})
 }
 
-// endsPageBefore reports whether key must start a new page, so that no page writes the map of flags twice.
+// endsPageBefore reports whether key must start a new page. The map of flags gets a page of its own,
+// because the writes of other keys may change the map, which would invalidate its plan.
 func (u *undoer) endsPageBefore(key string) bool {
-	if !u.consul.coversFlags || u.consul.fields == nil {
+	if !u.consul.coversFlags {
 		return false
 	}
-	followsFlags := len(u.keys) > 0 && u.keys[len(u.keys)-1].Key == consulmount.FlagsKey
-	return followsFlags || key == consulmount.FlagsKey && len(u.consul.fields) > 0
+	if key == consulmount.FlagsKey {
+		return len(u.keys) > 0 || len(u.consul.fields) > 0
+	}
+	return len(u.keys) > 0 && u.keys[len(u.keys)-1].Key == consulmount.FlagsKey
 }
 
 // splitOrphans separates the flags that s has removed after their key was deleted from its other removed

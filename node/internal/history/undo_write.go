@@ -1,7 +1,6 @@
 package history
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -30,18 +30,7 @@ func (u *undoer) withOwnName(ctx context.Context) context.Context {
 // execute writes u.keys; replan is as in repair.Apply. If a write is refused after others have succeeded,
 // the page ends there, so that the client learns what was done. The next page then returns the error.
 func (u *undoer) execute(ctx context.Context, replan func(*repair.Write)) error {
-	writes := make([]*repair.Write, len(u.keys))
-	for i := range u.keys {
-		writes[i] = &u.keys[i].Write
-	}
-	rewrites := u.planRewritesOfFlags(writes)
-	err := u.applyAll(ctx, writes, replan)
-	for i, w := range writes {
-		if !w.Applied {
-			rewrites[i] = nil
-		}
-	}
-	err = cmp.Or(err, u.applyAll(ctx, rewrites, nil)) // even after an error: a retry would not write these keys again
+	err := u.applyAll(ctx, replan)
 	written := slices.ContainsFunc(u.keys, func(k plannedKey) bool { return k.Applied })
 	if err != nil {
 		next := slices.IndexFunc(u.keys, func(k plannedKey) bool { return k.Pending() })
@@ -57,11 +46,16 @@ func (u *undoer) execute(ctx context.Context, replan func(*repair.Write)) error 
 	return nil
 }
 
-// applyAll applies the pending writes in batches, and stops at the first error. It ignores nil writes.
-func (u *undoer) applyAll(ctx context.Context, writes []*repair.Write, replan func(*repair.Write)) error {
+// applyAll applies the pending writes of u.keys in batches, and stops at the first error.
+func (u *undoer) applyAll(ctx context.Context, replan func(*repair.Write)) error {
 	var batch repair.Batch
-	for _, w := range writes {
-		if w != nil && w.Pending() && batch.Add(w) {
+	for i := range u.keys {
+		w := &u.keys[i].Write
+		if !w.Pending() {
+			continue
+		}
+		u.renewFlags(w)
+		if batch.Add(w) || w.Key == consulmount.FlagsKey { // renewFlags must see the reverted flags
 			if err := u.apply(ctx, batch.Take(), replan); err != nil {
 				return err
 			}
