@@ -63,6 +63,12 @@ func TestAdviceForRemovalWithUnknownOutcome(t *testing.T) {
 	}
 }
 
+func TestAdviceForVotersWithUnknownOutcome(t *testing.T) {
+	if got := Line(client.ErrUnknownOutcome, Invocation{Command: "voters"}); !strings.Contains(got, "'meshkv voters KEYSPACE'") {
+		t.Errorf("got %q, want the advice to list the voters", got)
+	}
+}
+
 func TestLine(t *testing.T) {
 	missing := &fs.PathError{Op: "open", Path: "/a", Err: fs.ErrNotExist}
 	listen := &net.OpError{Op: "listen", Net: "tcp", Err: os.NewSyscallError("bind", errors.New("refused"))}

@@ -20,6 +20,7 @@ var commandFixes = []struct {
 	{"keyspace freeze", client.ErrNeedsEventual, "stop its writers instead or, in a secured cluster, withdraw their write permissions with 'meshkv token'"},
 	{"keyspace rm", client.ErrUnknownOutcome, "the keyspace may or may not have been removed: check 'meshkv keyspace ls' and 'meshkv keyspace ls --removed' first, " +
 		"because repeating the command would remove a keyspace that a client has since created with this name; 'meshkv doctor' shows which nodes are down"},
+	{"voters", client.ErrUnknownOutcome, "the voters may or may not have changed: 'meshkv voters KEYSPACE' lists them, and 'meshkv doctor' shows which nodes are down"},
 	{"keyspace set", fs.ErrNotExist, "pass the path of a file with the schema, or '-' for stdin"},
 	{"import", fs.ErrNotExist, "check the path, and the order of the arguments: the file is the last"},
 	{"salvage", fs.ErrNotExist, "check the path, which must be the node's --data-dir"},
