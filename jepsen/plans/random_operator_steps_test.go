@@ -259,15 +259,18 @@ func (r *operatorRun) shrink(s operator.Step) (skipped string) {
 	return ""
 }
 
-// changeVoters runs a command that must succeed or refuse, and reports which it did. If a fault
-// leaves the outcome unknown, it repeats the command once.
+// changeVoters runs a command that must succeed or refuse, and reports which it did.
 func (r *operatorRun) changeVoters(at *managedNode, args ...string) bool {
+	return r.judgeChange(args, r.tryChange(at, args))
+}
+
+func (r *operatorRun) tryChange(at *managedNode, args []string) result {
 	r.load.burst()
-	command := append(slices.Clip(args), "--timeout", procedureTimeout.String())
-	res := r.run(at, command...)
-	if res.code == codeError && strings.Contains(res.stderr, client.ErrUnknownOutcome.Error()) {
-		res = r.run(at, command...)
-	}
+	return r.run(at, append(slices.Clip(args), "--timeout", procedureTimeout.String())...)
+}
+
+// judgeChange reports whether a change of voters has succeeded. Otherwise it must have been refused.
+func (r *operatorRun) judgeChange(args []string, res result) bool {
 	if res.code != codeOK && res.code != codeConflict && res.code != codeUnavailable {
 		r.failf(operator.Stuck, "meshkv %s neither finishes nor refuses: exit %d: %s", strings.Join(args, " "), res.code, display.OneLine(res.stderr))
 	}
@@ -582,7 +585,14 @@ func (r *operatorRun) create(s operator.Step) (skipped string) {
 }
 
 func (r *operatorRun) setVoters(s operator.Step) (skipped string) {
-	if !r.changeVoters(r.target(s), "voters", mainSpace, []string{"5", "3"}[s.Target%2]) {
+	at, args := r.target(s), []string{"voters", mainSpace, []string{"5", "3"}[s.Target%2]}
+	disturbed := r.disturbed(time.Now())
+	res := r.tryChange(at, args)
+	if disturbed && res.code == codeError && strings.Contains(res.stderr, client.ErrUnknownOutcome.Error()) {
+		time.Sleep(time.Until(r.faultsEnd.Add(recoveryTime)))
+		res = r.tryChange(at, args)
+	}
+	if !r.judgeChange(args, res) {
 		return "refused"
 	}
 	return ""
