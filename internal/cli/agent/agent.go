@@ -85,6 +85,7 @@ type Agent struct {
 	node        *node.Node
 	settings    Settings
 	log         *slog.Logger
+	scripts     scriptRunner
 	etcd, redis *endpoint // nil if disabled
 	consul      *endpoint // nil if disabled
 	dns         *endpoint // nil if disabled
@@ -118,7 +119,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.log, c.log = log, log
+	a.log, a.scripts.log, c.log = log, log, log
 	if err := cmp.Or(s.validate(o.DefaultDataDir)...); err != nil {
 		return nil, err
 	}
@@ -132,7 +133,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	fromFiles, err := s.readServiceFiles(atStart)
+	fromFiles, err := s.readServiceFiles(&a.scripts, atStart)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	if err := s.checkStillEnrolled(o.Enrolled); err != nil { // only a warning, because playbooks check the settings before "meshkv join"
 		warnings = append(warnings, err.Error())
 	}
-	if fromFiles, err := s.readServiceFiles(atStart); err != nil {
+	if fromFiles, err := s.readServiceFiles(new(scriptRunner), atStart); err != nil {
 		errs = append(errs, err)
 	} else {
 		unchecked, err := s.checkDeclarations(fromFiles)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"strings"
 	"sync"
@@ -15,14 +16,29 @@ import (
 // sandboxHint ends the output of a script check that fails in the sandbox of the packaged unit.
 const sandboxHint = "\n(if the unit's sandbox is the cause, install the drop-in /usr/share/meshkv/script-checks.conf)"
 
-// A command is the program of a script check, and its arguments.
-type command []string
+// A scriptRunner holds what the script checks of an agent share. The zero value suffices for
+// checks that are only validated.
+type scriptRunner struct {
+	log    *slog.Logger
+	warned sync.Once
+}
 
-func newCommand(args []string) services.Script { return command(args) }
+func (r *scriptRunner) newCommand(args []string) services.Script { return command{args, r} }
+
+// warnUnguarded logs only the first error, because every run of every check would repeat it.
+func (r *scriptRunner) warnUnguarded(err error) {
+	r.warned.Do(func() { r.log.Warn("script checks may keep running if the agent is killed", "err", err) })
+}
+
+// A command is the program of a script check, and its arguments.
+type command struct {
+	args   []string
+	runner *scriptRunner
+}
 
 // Run implements services.Script.
 func (c command) Run(ctx context.Context) (int, string, error) {
-	code, output, err := supervisor.Capture(ctx, c, services.MaxScriptOutput)
+	code, output, err := supervisor.Capture(ctx, c.args, services.MaxScriptOutput, c.runner.warnUnguarded)
 	switch {
 	case !sandboxed():
 	case err != nil:

@@ -21,9 +21,9 @@ var atStart = consul.FileOptions{
 }
 
 // readServiceFiles parses the files that --service-files names. The options say what it may skip.
-func (s *Settings) readServiceFiles(o consul.FileOptions) (*consul.Definitions, error) {
+func (s *Settings) readServiceFiles(scripts *scriptRunner, o consul.FileOptions) (*consul.Definitions, error) {
 	if s.ScriptChecks {
-		o.NewScript = newCommand
+		o.NewScript = scripts.newCommand
 	}
 	o.Bridged = s.ConsulBridge.Addr != ""
 	d, err := consul.ReadDefinitions(s.ServiceFiles, o)
@@ -44,7 +44,7 @@ func (s *Settings) InputFiles(config string) []string {
 // CheckServiceFiles returns an error that any reload would find in the service files. Only the
 // agent knows which malformed files it may skip.
 func (s *Settings) CheckServiceFiles() error {
-	_, err := s.readServiceFiles(atStart)
+	_, err := s.readServiceFiles(new(scriptRunner), atStart)
 	return err
 }
 
@@ -83,7 +83,7 @@ func (a *Agent) declareServices(d *consul.Definitions) (changed bool, err error)
 // definitions before it was damaged.
 func (a *Agent) reloadServiceFiles(ctx context.Context, paths []string) (changed bool, warnings []string, err error) {
 	s := Settings{ServiceFiles: paths, ScriptChecks: a.settings.ScriptChecks, ConsulBridge: a.settings.ConsulBridge}
-	d, err := s.readServiceFiles(consul.FileOptions{
+	d, err := s.readServiceFiles(&a.scripts, consul.FileOptions{
 		SkipForeignHCL: func(path string) bool { return a.skippedFiles[path] },
 		SkipMisspelled: func(key consul.FileKey) bool { return a.misspelled[key] },
 	})

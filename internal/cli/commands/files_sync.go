@@ -90,9 +90,9 @@ func defaultFilesStateDir(env func(string) (string, bool)) string {
 }
 
 func (f syncFlags) run(ctx context.Context) error {
-	f.Check, f.Reload = files.Shell(f.check, f.commandTimeout), files.Shell(f.reload, f.commandTimeout)
+	f.Check, f.Reload = files.Shell(f.Logger, f.check, f.commandTimeout), files.Shell(f.Logger, f.reload, f.commandTimeout)
 	if f.Disk.Copy {
-		if check, err := files.ShellAt(ctx, f.check, f.commandTimeout, f.Dir); err == nil {
+		if check, err := files.ShellAt(ctx, f.Logger, f.check, f.commandTimeout, f.Dir); err == nil {
 			f.Check = check
 		} else {
 			f.Warning = "the check cannot see the candidate at the directory's own path, so it must use relative paths or $PWD"

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -19,23 +20,23 @@ import (
 type Command func(ctx context.Context, dir string) error
 
 // Shell returns a Command that runs a line with /bin/sh, and kills it after the timeout.
-// For an empty line, it returns nil.
-func Shell(line string, timeout time.Duration) Command {
+// For an empty line, it returns nil. The Command logs a warning if it may survive this process.
+func Shell(log *slog.Logger, line string, timeout time.Duration) Command {
 	if line == "" {
 		return nil
 	}
-	return func(ctx context.Context, dir string) error { return runShell(ctx, line, dir, timeout, nil) }
+	return func(ctx context.Context, dir string) error { return runShell(ctx, log, line, dir, timeout, nil) }
 }
 
 // ShellAt is like [Shell], but the command sees its directory at the path at. ShellAt fails if this
 // process cannot create the mount namespace for that.
-func ShellAt(ctx context.Context, line string, timeout time.Duration, at string) (Command, error) {
+func ShellAt(ctx context.Context, log *slog.Logger, line string, timeout time.Duration, at string) (Command, error) {
 	at, err := filepath.Abs(at)
 	if err != nil || line == "" {
 		return nil, err
 	}
 	const probed, probeTimeout = "/dev", 30 * time.Second // unlike at, this directory exists already
-	if err := runShell(ctx, ":", probed, probeTimeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, probed, probed) }); err != nil {
+	if err := runShell(ctx, log, ":", probed, probeTimeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, probed, probed) }); err != nil {
 		return nil, fmt.Errorf("create a mount namespace: %w", err)
 	}
 	return func(ctx context.Context, dir string) error {
@@ -43,7 +44,7 @@ func ShellAt(ctx context.Context, line string, timeout time.Duration, at string)
 		if err != nil {
 			return err
 		}
-		err = runShell(ctx, line, at, timeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, dir, at) })
+		err = runShell(ctx, log, line, at, timeout, func(cmd *exec.Cmd) { mountns.Wrap(cmd, dir, at) })
 		if err != nil && len(readOnly) > 0 {
 			return fmt.Errorf("%w; these paths were read-only, because they are too large or impossible to copy: %s; if the check must write to one, move it out of %s and leave a symbolic link",
 				err, plan.ListNames(readOnly), at)
@@ -52,11 +53,12 @@ func ShellAt(ctx context.Context, line string, timeout time.Duration, at string)
 	}, nil
 }
 
-func runShell(ctx context.Context, line, dir string, timeout time.Duration, adjust func(*exec.Cmd)) error {
+func runShell(ctx context.Context, log *slog.Logger, line, dir string, timeout time.Duration, adjust func(*exec.Cmd)) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var out excerpt
-	code, err := supervisor.CaptureTo(ctx, []string{"/bin/sh", "-c", `cd "$1" && exec /bin/sh -c "$2"`, "sh", dir, line}, &out, adjust)
+	warn := func(err error) { log.Warn("the check or reload may keep running if sync is killed", "err", err) }
+	code, err := supervisor.CaptureTo(ctx, []string{"/bin/sh", "-c", `cd "$1" && exec /bin/sh -c "$2"`, "sh", dir, line}, &out, adjust, warn)
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		err = fmt.Errorf("killed after %s", timeout)

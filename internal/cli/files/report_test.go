@@ -5,6 +5,7 @@ package files
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -70,7 +71,7 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestLongOutputKeepsBothEnds(t *testing.T) {
-	err := Shell("echo first; seq 20000; echo last >&2; exit 1", time.Minute)(t.Context(), t.TempDir())
+	err := Shell(slog.Default(), "echo first; seq 20000; echo last >&2; exit 1", time.Minute)(t.Context(), t.TempDir())
 	if got := truncate(fmt.Sprint("the check failed: ", err)); !strings.Contains(got, "first") || !strings.HasSuffix(got, "last") || len(got) > maxReasonBytes {
 		t.Errorf("got %q", got)
 	}

@@ -5,6 +5,7 @@ package files
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,7 +27,7 @@ func TestTutorial(t *testing.T) {
 	if _, noCurl := exec.LookPath("curl"); err != nil || noCurl != nil {
 		t.Skip("SKIPPED, NOT TESTED: nginx or curl is missing; .ci/tools installs them")
 	}
-	if _, err := ShellAt(t.Context(), ":", time.Minute, "/"); err != nil {
+	if _, err := ShellAt(t.Context(), slog.Default(), ":", time.Minute, "/"); err != nil {
 		t.Skip("SKIPPED, NOT TESTED:", err)
 	}
 	binary, err := agents.Binary(t.Context(), t.TempDir())

@@ -9,18 +9,23 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 )
 
+func failOnWarning(t *testing.T) func(error) {
+	return func(err error) { t.Errorf("the command is unguarded: %v", err) }
+}
+
 func TestCapture(t *testing.T) {
-	code, output, err := Capture(t.Context(), []string{"sh", "-c", "echo out; echo err >&2; head -c 1000000 /dev/zero; exit 3"}, 8)
+	code, output, err := Capture(t.Context(), []string{"sh", "-c", "echo out; echo err >&2; head -c 1000000 /dev/zero; exit 3"}, 8, failOnWarning(t))
 	if code != 3 || output != "out\nerr\n" || err != nil {
 		t.Errorf("got %d, %q, %v", code, output, err)
 	}
-	if _, _, err := Capture(t.Context(), []string{"/does/not/exist"}, 8); !errors.Is(err, os.ErrNotExist) {
+	if _, _, err := Capture(t.Context(), []string{"/does/not/exist"}, 8, failOnWarning(t)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a missing command: %v", err)
 	}
 }
@@ -35,7 +40,7 @@ func TestCaptureLeavesNoProcess(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() {
-			_, _, err := Capture(ctx, []string{"sh", "-c", `trap '' TERM; exec 3>"$0"; sleep 3600 & echo >&3; ` + ending, fifo}, 8)
+			_, _, err := Capture(ctx, []string{"sh", "-c", `trap '' TERM; exec 3>"$0"; sleep 3600 & echo >&3; ` + ending, fifo}, 8, failOnWarning(t))
 			done <- err
 		}()
 		f, err := os.Open(fifo)
@@ -79,7 +84,7 @@ func TestCaptureWaitsForWatchdog(t *testing.T) {
 			pause()
 		}
 	}}
-	code, err := CaptureTo(ctx, []string{"touch", marker}, io.Discard, func(c *exec.Cmd) { cmd = c })
+	code, err := CaptureTo(ctx, []string{"touch", marker}, io.Discard, func(c *exec.Cmd) { cmd = c }, failOnWarning(t))
 	if !errors.Is(early, os.ErrNotExist) {
 		t.Errorf("the command did not wait after the fork: stat returned %v", early)
 	}
@@ -88,9 +93,19 @@ func TestCaptureWaitsForWatchdog(t *testing.T) {
 	}
 }
 
+func TestCaptureWarnsWithoutWatchdog(t *testing.T) {
+	t.Setenv("PATH", strings.Repeat("x", 4<<20)) // too long for the environment of the watchdog
+	var warning error
+	dropEnv := func(cmd *exec.Cmd) { cmd.Env = []string{} }
+	code, err := CaptureTo(t.Context(), []string{"/bin/sh", "-c", "exit 3"}, io.Discard, dropEnv, func(err error) { warning = err })
+	if code != 3 || err != nil || !errors.Is(warning, syscall.E2BIG) {
+		t.Errorf("got %d, %v and the warning %v; want 3, no error and E2BIG", code, err, warning)
+	}
+}
+
 func TestConcurrentCapturesInheritNoSocket(t *testing.T) {
 	list := func() string {
-		_, output, err := Capture(t.Context(), []string{"ls", "/dev/fd"}, 1000)
+		_, output, err := Capture(t.Context(), []string{"ls", "/dev/fd"}, 1000, failOnWarning(t))
 		if err != nil {
 			t.Error(err)
 		}
@@ -111,7 +126,7 @@ func TestConcurrentCapturesInheritNoSocket(t *testing.T) {
 func TestCaptureHasEmptyInput(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if code, output, err := Capture(ctx, []string{"cat"}, 100); code != 0 || output != "" || err != nil {
+	if code, output, err := Capture(ctx, []string{"cat"}, 100, failOnWarning(t)); code != 0 || output != "" || err != nil {
 		t.Errorf("got %d, %q, %v", code, output, err)
 	}
 }

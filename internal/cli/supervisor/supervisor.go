@@ -83,22 +83,12 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 	cmd.Env = append(os.Environ(), o.Env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = o.Stdin, o.Stdout, o.Stderr
 	cmd.SysProcAttr = childAttributes()
-	var (
-		dog  *watchdog
-		gate *gate
-	)
+	var guard groupGuard
 	// On Windows the watchdog also kills the processes that outlive the command, which
 	// requires Grace.
-	if o.Watchdog != nil && !isInit() && (runtime.GOOS != "windows" || o.Grace > 0) {
-		if dog, err = startWatchdog(cmp.Or(o.KillAfter, DefaultKillAfter)); err == nil {
-			defer dog.dismiss()
-			gate, err = newGate(cmd)
-		}
-		if err != nil {
-			o.Watchdog(err)
-		} else {
-			defer gate.close()
-		}
+	if o.Watchdog != nil && (runtime.GOOS != "windows" || o.Grace > 0) {
+		guard = newGuard(cmd, cmp.Or(o.KillAfter, DefaultKillAfter), o.Watchdog)
+		defer guard.close()
 	}
 	terminal := lendTerminal(o.Stdin, cmd.SysProcAttr)
 	defer func() { terminal.reclaim() }()
@@ -119,14 +109,7 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 	if err := <-started; err != nil {
 		return 0, fmt.Errorf("start the command: %w", explainStart(path, err))
 	}
-	if dog != nil {
-		if err := dog.watch(cmd.Process.Pid); err != nil {
-			o.Watchdog(err)
-		}
-	}
-	if gate != nil {
-		gate.open()
-	}
+	guard.admit(cmd.Process.Pid)
 	var (
 		group                     = processGroup{id: cmd.Process.Pid}
 		done, abort               = ctx.Done(), o.Abort
@@ -165,10 +148,8 @@ func Run(ctx context.Context, o Options) (code int, err error) {
 			}
 			if err != nil {
 				err = fmt.Errorf("wait for the command: %w", err)
-			} else if gate != nil {
-				if err := gate.failure(); err != nil {
-					return 0, fmt.Errorf("start the command: %w", explainStart(path, err))
-				}
+			} else if err := guard.failure(); err != nil {
+				return 0, fmt.Errorf("start the command: %w", explainStart(path, err))
 			}
 			code = shellExitCode(status)
 			if s := syscall.Signal(code - 128); ignoredInBackground(s) {

@@ -33,12 +33,17 @@ func startWatchdog(time.Duration) (*watchdog, error) {
 
 // watch adds the process pid to the job, and with it all processes that it starts from now on.
 func (w *watchdog) watch(pid int) error {
-	process, err := windows.OpenProcess(windows.PROCESS_SET_QUOTA|windows.PROCESS_TERMINATE, false, uint32(pid))
+	process, err := windows.OpenProcess(windows.PROCESS_SET_QUOTA|windows.PROCESS_TERMINATE|windows.SYNCHRONIZE, false, uint32(pid))
 	if err != nil {
 		return err
 	}
 	defer windows.CloseHandle(process)
-	return windows.AssignProcessToJobObject(w.job, process)
+	if err = windows.AssignProcessToJobObject(w.job, process); err != nil {
+		if event, _ := windows.WaitForSingleObject(process, 0); event == windows.WAIT_OBJECT_0 {
+			return nil // the process has already exited
+		}
+	}
+	return err
 }
 
 // dismiss kills the processes that remain in the job.
