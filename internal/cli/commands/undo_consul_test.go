@@ -137,10 +137,10 @@ func TestInterruptedUndoRestoresConsulFlags(t *testing.T) {
 
 // Flags that a Consul client has changed may be reverted after their values.
 func TestRepeatedUndoRevertsChangedConsulFlags(t *testing.T) {
-	for _, c := range []struct{ command, limit, raised string }{
-		{"undo config --since", "--max-keys 4", "--max-keys 100"},
-		{"keyspace rollback config --to", "--max-keys 4", "--max-keys 100"},
-		{"undo config/db/ --timeout 500ms --since", "--rate 1", "--rate 100"},
+	for _, c := range []struct{ command, limit, raised, interrupted string }{
+		{"undo config --since", "--max-keys 4", "--max-keys 100", "app/db/a=1:0 app/db/b=1:0 app/db/c=1:0"},
+		{"keyspace rollback config --to", "--max-keys 4", "--max-keys 100", "app/db/a=1:0 app/db/b=1:0 app/db/c=1:0"},
+		{"undo config/db/ --timeout 500ms --since", "--rate 1", "--rate 100", "app/db/a=1:0"},
 	} {
 		t.Run(c.command, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
@@ -153,6 +153,7 @@ func TestRepeatedUndoRevertsChangedConsulFlags(t *testing.T) {
 				if r := bed.command(append(strings.Fields(undo), "--addr", p.near.api)...).run(); r.code == codeOK {
 					t.Fatalf("the undo was not interrupted:\n%s", r.stdout)
 				}
+				p.near.want(c.interrupted)
 				p.near.run("keyspace set config " + c.raised)
 				nodetest.Settle(time.Second)
 				p.near.run(undo)
@@ -160,6 +161,24 @@ func TestRepeatedUndoRevertsChangedConsulFlags(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A value that grows is written after its flags.
+func TestRepeatedUndoRevertsValueAfterConsulFlags(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		const before = "app/db/a=long:1"
+		p := newConsulPair(bed, before)
+		since := p.near.now()
+		p.near.write("app/db/a=x:7")
+		p.near.run("keyspace set config --rate 1")
+		nodetest.Settle(time.Second)
+		bed.command("undo", "config/db/", "--since", since, "--timeout", "500ms", "--addr", p.near.api).run()
+		p.near.want("app/db/a=x:0")
+		p.near.run("keyspace set config --rate 100")
+		nodetest.Settle(time.Second)
+		p.near.run("undo config/db/ --since " + since)
+		p.healAndWant(before)
+	})
 }
 
 // The rate limit admits only the first write, so it stands in for a crash right after that write.

@@ -60,7 +60,7 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 }
 
 // Renew makes e also replace live, the cells of one element of another key, with a new copy of keep.
-// The element then wins the same conflicts as e's value. It is written in the same op, unless the value
+// The element then wins the same conflicts as e's value. Both are written in one op, unless the value
 // fills that op. Renew may be called once.
 func (e *Edit) Renew(live []*crdt.Cell, keep *crdt.Cell) {
 	e.Remove, e.Add, e.renewed = append(e.Remove, live...), append(e.Add, copyOf(keep)), live
