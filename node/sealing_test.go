@@ -301,8 +301,8 @@ func TestStalledSealingWarning(t *testing.T) {
 			problems := stalled(m)
 			warnings += len(problems)
 			for _, p := range problems {
-				if !strings.HasPrefix(p.Fix, "repair silent, which did not agree") {
-					t.Errorf("%s: got %q, want it to name the silent member", m.Name(), p)
+				if !strings.HasPrefix(p.Fix, "repair silent, which did not agree") || !strings.HasSuffix(p.Fix, "'meshkv force-leave silent'") {
+					t.Errorf("%s: got %q, want it to name the silent member, and a complete command", m.Name(), p)
 				}
 			}
 			_, page := callHTTP(t, m, "GET", "/metrics", "")

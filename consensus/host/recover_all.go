@@ -122,7 +122,7 @@ func (o *RecoverOptions) check() error {
 	case o.Floor > placement.MaxOperatorFloor:
 		return fmt.Errorf("%w: floor %d exceeds the limit of %d; choose a lower starting value for revisions and fencing tokens", ErrInvalid, o.Floor, uint64(placement.MaxOperatorFloor))
 	case !o.Upgraded && (o.Force || o.Floor > 0):
-		return fmt.Errorf("%w: forcing a recovery or setting a floor for revisions requires version 0.3 or later on every server; upgrade the older servers, or remove them with 'meshkv force-leave'", ErrConflict)
+		return fmt.Errorf("%w: forcing a recovery or setting a floor for revisions requires version 0.3 or later on every server; upgrade the older servers, or remove them with 'meshkv force-leave NAME'", ErrConflict)
 	}
 	return nil
 }

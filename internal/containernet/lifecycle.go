@@ -261,7 +261,7 @@ func undefine(ctx context.Context, c client.Cluster, catalog client.ServiceCatal
 		names = append(names, c.Name+" on "+c.Host)
 	}
 	if len(names) > 0 {
-		return nil, fmt.Errorf("%w: the network %s is in use by %s; remove all its containers first, or run 'meshkv force-leave' for a host that is gone",
+		return nil, fmt.Errorf("%w: the network %s is in use by %s; remove all its containers first, or run 'meshkv force-leave NAME' for a host that is gone",
 			client.ErrConflict, name, joinSome(names, ", "))
 	}
 	if notes, err = noteStopped(ctx, c, name); err != nil {

@@ -175,7 +175,7 @@ func (p *pool) choose(name string, hosts []Host, restored bool, avoid func(Netwo
 	if avoided.IsValid() {
 		return avoided, nil
 	}
-	return netip.Prefix{}, fmt.Errorf("%w: all %d subnets of %v are in use; 'meshkv force-leave' frees those of hosts that are gone. "+
+	return netip.Prefix{}, fmt.Errorf("%w: all %d subnets of %v are in use; 'meshkv force-leave NAME' frees those of hosts that are gone. "+
 		"For more hosts, run 'meshkv net leave' on every host, and then 'meshkv net init' with a larger range or more --subnet-bits",
 		client.ErrPoolExhausted, p.network.Capacity(), p.network.Range)
 }

@@ -101,5 +101,5 @@ func requireWireGuard(hosts []Host) error {
 		return nil
 	}
 	return fmt.Errorf("%w: these hosts cannot use WireGuard: %s; upgrade them to version 0.4, and restart both the agent and 'meshkv net run', "+
-		"which must use the agent's Unix socket. Remove hosts that are gone with 'meshkv force-leave'", client.ErrConflict, joinSome(names, ", "))
+		"which must use the agent's Unix socket. Remove hosts that are gone with 'meshkv force-leave NAME'", client.ErrConflict, joinSome(names, ", "))
 }

@@ -94,7 +94,7 @@ func (r *registry) commit(id string, next *definition) (err error) {
 	format, feature := formatOf(next.persistent())
 	if had, _ := formatOf(stored); format > had && r.level() < formatLevels[format] {
 		return fmt.Errorf("%w: %s requires meshkv %s on every member, except in a service file or a hold; "+
-			"upgrade the members that 'meshkv status' lists as older, or remove those that are gone with 'meshkv force-leave'", client.ErrNotUpgraded, feature, protocol.Version(formatLevels[format]))
+			"upgrade the members that 'meshkv status' lists as older, or remove those that are gone with 'meshkv force-leave NAME'", client.ErrNotUpgraded, feature, protocol.Version(formatLevels[format]))
 	}
 	r.install(id, next)
 	if e := r.entries[id]; e != nil {

@@ -91,7 +91,7 @@ func (a *app) leave(ctx context.Context, c remote.Node, force bool) error {
 	}
 	note := "its ephemeral keys were deleted; its data directory is intact, so it rejoins if its agent starts again"
 	if strings.Contains(a.addr, ",") {
-		note = display.Printable(st.Name) + " was the first of the listed addresses to respond; to remove a node that is down, use 'meshkv force-leave'\n" + note
+		note = display.Printable(st.Name) + " was the first of the listed addresses to respond; to remove a node that is down, use 'meshkv force-leave NAME'\n" + note
 	}
 	if st.Members[client.MemberAlive] == 1 {
 		note += "\nit reached no other member, so that directory may have the only copy of its data"
