@@ -185,12 +185,8 @@ func (s *Sealer) stalledProblem(ctx context.Context, r *replicas.Replica, rd *ro
 	if c.level < protocol.SealProposals {
 		p.Fix = "upgrade every member to version 0.4, which agrees although members are failing, or remove the failed members with 'meshkv force-leave --failed'"
 	} else if names, err := s.awaitedMembers(ctx, r, rd, c); err == nil && rd.accepts && len(names) > 0 {
-		const maxNames = 5
-		targets := "--failed"
-		if len(names) <= maxNames {
-			targets = strings.Join(names, " ")
-		}
-		p.Fix = "repair " + report.List(names) + ", which did not agree, or remove them with 'meshkv force-leave " + targets + "'"
+		listed := names[:min(len(names), report.MaxListed)]
+		p.Fix = "repair " + report.List(names) + ", which did not agree, or remove them with 'meshkv force-leave " + strings.Join(listed, " ") + "'"
 	}
 	return p
 }
