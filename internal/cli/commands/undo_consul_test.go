@@ -135,50 +135,59 @@ func TestInterruptedUndoRestoresConsulFlags(t *testing.T) {
 	})
 }
 
-// Flags that a Consul client has changed may be reverted after their values.
-func TestRepeatedUndoRevertsChangedConsulFlags(t *testing.T) {
-	for _, c := range []struct{ command, limit, raised, interrupted string }{
-		{"undo config --since", "--max-keys 4", "--max-keys 100", "app/db/a=1:0 app/db/b=1:0 app/db/c=1:0"},
-		{"keyspace rollback config --to", "--max-keys 4", "--max-keys 100", "app/db/a=1:0 app/db/b=1:0 app/db/c=1:0"},
-		{"undo config/db/ --timeout 500ms --since", "--rate 1", "--rate 100", "app/db/a=1:0"},
-	} {
-		t.Run(c.command, func(t *testing.T) {
-			runTestbed(t, func(t *testing.T, bed *testbed) {
-				const before = "app/db/a=1:1 app/db/b=1:2 app/db/c=1:3 app/db/d=1:4"
-				p := newConsulPair(bed, before)
-				undo := c.command + " " + p.near.now()
-				p.near.write("app/db/a=2:7 app/db/b app/db/c app/db/d")
-				p.near.run("keyspace set config " + c.limit)
-				nodetest.Settle(time.Second)
-				if r := bed.command(append(strings.Fields(undo), "--addr", p.near.api)...).run(); r.code == codeOK {
-					t.Fatalf("the undo was not interrupted:\n%s", r.stdout)
-				}
-				p.near.want(c.interrupted)
-				p.near.run("keyspace set config " + c.raised)
-				nodetest.Settle(time.Second)
-				p.near.run(undo)
-				p.healAndWant(before)
+// Wherever an undo stops, each key has the flags of its value. A write that grows is left to the second
+// pass, and the keys sort before or after the map of flags.
+func TestInterruptedUndoKeepsValuesWithTheirFlags(t *testing.T) {
+	for _, command := range []string{"undo config --since", "keyspace rollback config --to", "undo consul/app/ --since"} {
+		for _, c := range []struct{ before, mistake string }{
+			{"app/a=1:1 app/b=1:2", "app/a=2:7 app/b=2:8"},
+			{"app/a=1:1 app/b=1:2", "app/a app/b"},
+			{"app/a=long:1 app/b=long:2", "app/a=x:7 app/b=x:8"},
+			{"app/a=long:0 app/b=long:0", "app/a=x:7 app/b=x:8"},
+			{"app/é=long:1 app/ü=long:2", "app/é=x:7 app/ü=x:8"},
+		} {
+			t.Run(command+" "+c.before+" "+c.mistake, func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					b := newConsulBed(t, bed, "host-1")
+					b.write(c.before)
+					b.move(true)
+					undo := command + " " + b.now()
+					b.write(c.mistake)
+					b.run("keyspace set config --rate 1")
+					nodetest.Settle(time.Second)
+					if r := bed.command(append(strings.Fields(undo), "--timeout", "500ms", "--addr", b.api)...).run(); r.code == codeOK {
+						t.Fatalf("the undo was not interrupted:\n%s", r.stdout)
+					}
+					want := strings.Fields(c.before)[0] // the rate limit admits one write
+					if second := strings.Fields(c.mistake)[1]; strings.Contains(second, "=") {
+						want += " " + second
+					}
+					b.want(want)
+					b.run("keyspace set config --rate 100")
+					nodetest.Settle(time.Second)
+					b.run(undo).expect(t, codeOK, "1 put, 0 deleted", " 0 skipped")
+					b.want(c.before)
+				})
 			})
-		})
+		}
 	}
 }
 
-// A value that grows is written after its flags.
-func TestRepeatedUndoRevertsValueAfterConsulFlags(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		const before = "app/db/a=long:1"
-		p := newConsulPair(bed, before)
-		since := p.near.now()
-		p.near.write("app/db/a=x:7")
-		p.near.run("keyspace set config --rate 1")
-		nodetest.Settle(time.Second)
-		bed.command("undo", "config/db/", "--since", since, "--timeout", "500ms", "--addr", p.near.api).run()
-		p.near.want("app/db/a=x:0")
-		p.near.run("keyspace set config --rate 100")
-		nodetest.Settle(time.Second)
-		p.near.run("undo config/db/ --since " + since)
-		p.healAndWant(before)
-	})
+func TestUndoRestoresDeletedMapOfConsulFlags(t *testing.T) {
+	for _, command := range []string{"undo config --since ", "keyspace rollback config --to ", "undo config/~meshkv/consul-flags --exact --since "} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1 app/é=1:2")
+				b.move(true)
+				since := b.now()
+				b.run("del config/~meshkv/consul-flags")
+				b.want("app/a=1:0 app/é=1:0")
+				b.run(command+since).expect(t, codeOK, "1 put, 0 deleted")
+				b.want("app/a=1:1 app/é=1:2")
+			})
+		})
+	}
 }
 
 // The rate limit admits only the first write, so it stands in for a crash right after that write.

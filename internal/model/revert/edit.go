@@ -17,7 +17,7 @@ type Edit struct {
 	expect []*crdt.Cell // the live cells on which the plan is based
 	scope  *scope       // what expect covers; nil for the whole key
 
-	renewed []*crdt.Cell // the last cells of Remove, which belong to another key; see Renew
+	attached []*crdt.Cell // the last cells of Remove, which belong to another key; see Attach
 
 	counterEdit
 	setExpiry bool
@@ -59,11 +59,14 @@ func (u *unit) edit(have, want Value, nowMs int64) (Edit, undo.Reason) {
 	return e, ""
 }
 
-// Renew makes e also replace live, the cells of one element of another key, with a new copy of keep.
+// Attach makes e also replace live, the cells of one element of another key, with new copies of want.
 // The element then wins the same conflicts as e's value. Both are written in one op, unless the value
-// fills that op. Renew may be called once.
-func (e *Edit) Renew(live []*crdt.Cell, keep *crdt.Cell) {
-	e.Remove, e.Add, e.renewed = append(e.Remove, live...), append(e.Add, copyOf(keep)), live
+// fills that op. Attach may be called once.
+func (e *Edit) Attach(live, want []*crdt.Cell) {
+	e.Remove, e.attached = append(e.Remove, live...), live
+	for _, c := range want {
+		e.Add = append(e.Add, copyOf(c))
+	}
 }
 
 // removeSelected sets e.Remove, and returns the live cells that stay. A cell that was there before
@@ -154,7 +157,7 @@ func (e *Edit) Holds(cells crdt.Cells) bool {
 		live = slices.DeleteFunc(live, func(c *crdt.Cell) bool { return !isElement(c) })
 	}
 	gone := func(c *crdt.Cell) bool { return cells.ByDot(c.Dot) == nil }
-	return len(live) == len(e.expect) && !slices.ContainsFunc(e.expect, gone) && !slices.ContainsFunc(e.renewed, gone)
+	return len(live) == len(e.expect) && !slices.ContainsFunc(e.expect, gone) && !slices.ContainsFunc(e.attached, gone)
 }
 
 // A scope limits an [Edit] to some elements of a set or map.
@@ -205,8 +208,8 @@ func (e *Edit) Drafts() iter.Seq[func(*crdt.Draft) error] {
 					break
 				}
 			}
-			if adds < len(add) { // a renewed element stays until the op that adds its copy
-				removes = min(removes, len(remove)-len(e.renewed))
+			if adds < len(add) { // an attached element stays until the op that adds its copy
+				removes = min(removes, len(remove)-len(e.attached))
 			}
 			last = removes == len(remove) && adds == len(add)
 			if !yield(func(d *crdt.Draft) error { return d.Rewrite(remove[:removes], add[:adds]) }) {

@@ -18,7 +18,7 @@ func planRenewal(t *testing.T, value string) (r *replica, e Edit, renewed *crdt.
 	r.steps = nil
 	r.do(Selected, put("bad", 0))
 	e, live := r.plan().Edit, r.Cells().ByKey(otherKey)
-	e.Renew(live, live[0])
+	e.Attach(live, live[:1])
 	return r, e, live[0]
 }
 

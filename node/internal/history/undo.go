@@ -13,6 +13,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/protocol"
@@ -54,8 +55,9 @@ type undoer struct {
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
 	repair.Write
-	strong   strongKey
-	indirect bool // see stepNotes
+	strong    strongKey
+	indirect  bool  // see stepNotes
+	deletedMs int64 // when it was deleted, if the undo recreates it; otherwise 0
 }
 
 // undo fills the page of r.
@@ -91,12 +93,13 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.request.Counters != nil {
 		return u.setCounters(ctx, writes)
 	}
-	if err := u.openConsul(ctx); err != nil {
+	if err := u.openConsul(ctx, writes); err != nil {
 		return err
 	}
 	if err := u.plan(ctx, writes); err != nil {
 		return err
 	}
+	u.continueAtFlags(writes)
 	if err := u.planFlags(ctx); err != nil {
 		return err
 	}
@@ -133,8 +136,11 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 	countsAll := u.request.Rollback && !writes
 	changedOnly := !u.request.Rollback || writes && u.request.Write.Deletes // a key expires without a change
 	err := u.eachKey(ctx, changedOnly, func(t *undolog.Timeline) (bool, error) {
+		if isFlags := u.consul.coversFlags && t.Key == consulmount.FlagsKey; isFlags != u.start.Flags {
+			return isFlags, nil // the map of flags has the last page to itself
+		}
 		next := cursor{Key: t.Key}
-		if writes && len(u.keys) == pageWrites || u.endsPageBefore(t.Key) {
+		if writes && len(u.keys) == pageWrites {
 			u.continueAt(next)
 			return false, nil
 		}
@@ -147,6 +153,9 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 		}
 		if err != nil {
 			return false, err
+		}
+		if writes {
+			u.attachFlags(&k)
 		}
 		switch {
 		case u.large != nil: // endLarge ends the page
@@ -173,6 +182,7 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	source := managed.Repair{Source: managed.History, NXKeys: u.request.NXKeys}
 	k.Key, k.strong.repair = t.Key, source
 	r := stepReader{undoer: u}
+	u.consul.spared = false
 	t.Keeps = u.keeps
 	if u.space != nil {
 		r.convert = k.strong.convert
@@ -216,6 +226,9 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	}
 	u.result.AtStart += r.atStart
 	k.indirect = r.indirect
+	if k.Action == undo.Put && !k.Exists {
+		k.deletedMs = r.selectedMs
+	}
 	if k.Action != "" {
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)

@@ -3,7 +3,6 @@ package history
 import (
 	"cmp"
 	"context"
-	"iter"
 	"math"
 	"slices"
 	"sync"
@@ -175,9 +174,9 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 }
 
 // takeFlags removes the given fields from s, and returns the timeline of a map that has only those.
-func (s *consulScan) takeFlags(fields iter.Seq[string]) (live []*crdt.Cell, steps []undolog.Step) {
+func (s *consulScan) takeFlags(fields []string) (live []*crdt.Cell, steps []undolog.Step) {
 	var changes []flagsChange
-	for _, name := range slices.Sorted(fields) {
+	for _, name := range fields {
 		if f := s.flags[name]; f != nil {
 			live, changes = append(live, f.live...), append(changes, f.changes...)
 			delete(s.flags, name)

@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
-	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -54,8 +53,7 @@ func (u *undoer) applyAll(ctx context.Context, replan func(*repair.Write)) error
 		if !w.Pending() {
 			continue
 		}
-		u.renewFlags(w)
-		if batch.Add(w) || w.Key == consulmount.FlagsKey { // renewFlags must see the reverted flags
+		if batch.Add(w) {
 			if err := u.apply(ctx, batch.Take(), replan); err != nil {
 				return err
 			}
