@@ -88,6 +88,9 @@ func (a *app) undo(ctx context.Context, o transfer.UndoOptions, yes bool) error 
 			advice += " --merge"
 		}
 		promiseUndo(ctx, a.stderr, a.dialer(), &plan, advice)
+	} else if !plan.UndoTo.IsZero() { // no page has returned the name of the undo
+		fmt.Fprintf(a.stderr, "meshkv: to see what it has written, and the --client that undoes it, run: meshkv history %s --since %s\n",
+			display.ShellQuote(plan.Name+"/"+plan.Prefix), display.ShellQuote(plan.Moment(plan.UndoTo)))
 	}
 	switch {
 	case err != nil && !plan.UndoTo.IsZero():

@@ -3,6 +3,7 @@ package commands
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -139,27 +140,27 @@ func TestInterruptedUndoRestoresConsulFlags(t *testing.T) {
 // pass, and the keys sort before or after the map of flags.
 func TestInterruptedUndoKeepsValuesWithTheirFlags(t *testing.T) {
 	for _, command := range []string{"undo config --since", "keyspace rollback config --to", "undo consul/app/ --since"} {
-		for _, c := range []struct{ before, mistake string }{
+		for _, c := range []struct{ before, wrong string }{
 			{"app/a=1:1 app/b=1:2", "app/a=2:7 app/b=2:8"},
 			{"app/a=1:1 app/b=1:2", "app/a app/b"},
 			{"app/a=long:1 app/b=long:2", "app/a=x:7 app/b=x:8"},
 			{"app/a=long:0 app/b=long:0", "app/a=x:7 app/b=x:8"},
 			{"app/é=long:1 app/ü=long:2", "app/é=x:7 app/ü=x:8"},
 		} {
-			t.Run(command+" "+c.before+" "+c.mistake, func(t *testing.T) {
+			t.Run(command+" "+c.before+" "+c.wrong, func(t *testing.T) {
 				runTestbed(t, func(t *testing.T, bed *testbed) {
 					b := newConsulBed(t, bed, "host-1")
 					b.write(c.before)
 					b.move(true)
 					undo := command + " " + b.now()
-					b.write(c.mistake)
+					b.write(c.wrong)
 					b.run("keyspace set config --rate 1")
 					nodetest.Settle(time.Second)
 					if r := bed.command(append(strings.Fields(undo), "--timeout", "500ms", "--addr", b.api)...).run(); r.code == codeOK {
 						t.Fatalf("the undo was not interrupted:\n%s", r.stdout)
 					}
 					want := strings.Fields(c.before)[0] // the rate limit admits one write
-					if second := strings.Fields(c.mistake)[1]; strings.Contains(second, "=") {
+					if second := strings.Fields(c.wrong)[1]; strings.Contains(second, "=") {
 						want += " " + second
 					}
 					b.want(want)
@@ -171,6 +172,102 @@ func TestInterruptedUndoKeepsValuesWithTheirFlags(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The flags follow the selection of their key, whether or not the undo also selects their map.
+func TestUndoSelectsConsulFlagsWithTheirKey(t *testing.T) {
+	for _, scope := range []string{"config", "config/db/"} {
+		for _, c := range []struct{ name, within, after, option, want, counts string }{
+			{"flags", "app/db/a=1:8", "", "", "app/db/a=1:7", "1 put, 0 deleted, 0 equal, 0 skipped"},
+			{"recreated", "app/db/a", "app/db/a=1:0", "", "app/db/a=1:0", "0 put, 0 deleted, 0 equal, 1 skipped"},
+			{"repeated", "app/db/a=1:0", "app/db/a=1:0", "", "app/db/a=1:0", "0 put, 0 deleted, 0 equal, 1 skipped"},
+			{"flags again", "app/db/a=1:8", "app/db/a=1:9", "", "app/db/a=1:9", "0 put, 0 deleted, 0 equal, 1 skipped"},
+			{"value later", "app/db/a=1:0", "app/db/a=2:0", "", "app/db/a=2:0", "0 put, 0 deleted, 0 equal, 1 skipped"},
+			{"no delete", "app/db/a=1:0", "", "--deletes", "app/db/a=1:0", "0 put, 0 deleted, 0 equal, 0 skipped"},
+			{"put and delete", "app/db/a=1:0 app/db/a", "", "--deletes", "app/db/a=1:0", "1 put, 0 deleted, 0 equal, 0 skipped"},
+		} {
+			t.Run(scope+" "+c.name, func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					b := newConsulBed(t, bed, "host-1")
+					b.write("app/db/a=1:7")
+					b.move(true)
+					since := b.now()
+					b.write(c.within)
+					until := b.now()
+					b.write(c.after)
+					args := slices.Concat([]string{"undo", scope, "--since", since, "--until", until, "--addr", b.api}, strings.Fields(c.option))
+					if r := bed.command(args...).run(); !strings.Contains(r.stdout+r.stderr, c.counts) {
+						t.Errorf("got %s%s, want %s", r.stdout, r.stderr, c.counts)
+					}
+					b.want(c.want)
+				})
+			})
+		}
+	}
+}
+
+// A repair that changes only flags also writes their key, or a selection by prefix would miss it.
+func TestUndoRevertsRepairOfConsulFlags(t *testing.T) {
+	for _, repair := range []string{"undo config/db/ --since TIME", "keyspace rollback config --prefix db/ --to TIME", "import config/db/ FILE"} {
+		t.Run(repair, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/db/a=1:7 app/db/b=1:0")
+				b.move(true)
+				fill := strings.NewReplacer("TIME", b.now(), "FILE", writeFile(t, b.run("export config/db/").stdout))
+				b.write("app/db/a=1:0 app/db/b=1:8")
+				since := b.now()
+				b.run(fill.Replace(repair))
+				b.want("app/db/a=1:7 app/db/b=1:0")
+				b.run("undo config/db/ --dry-run --since "+since).expect(t, codeOK, "1 (flags 7)", "1 (flags 8)")
+				b.run("undo config/db/ --since " + since)
+				b.want("app/db/a=1:0 app/db/b=1:8")
+			})
+		})
+	}
+}
+
+// A page that the rate limit ends early leaves its other keys, with their flags, to the next page.
+func TestThrottledUndoRestoresConsulFlags(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		const before = "app/db/a=1:1 app/db/b=1:2 app/db/c=1:3 app/db/d=1:4"
+		p := newConsulPair(bed, before)
+		since := p.near.now()
+		p.near.write("app/db/a app/db/b app/db/c app/db/d")
+		p.near.run("keyspace set config --rate 1")
+		p.cut()
+		p.near.run("undo config/db/ --since " + since)
+		p.healAndWant(before)
+	})
+}
+
+// The first page waits for the unreachable replica, so the command never learns the name of the undo.
+func TestUndoInterruptedInFirstPageNamesItsWrites(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		p := newConsulPair(bed, "app/db/a=1:1")
+		since := p.near.now()
+		p.near.write("app/db/a")
+		p.cut()
+		undo := bed.command("undo", "consul/app/db/", "--since", since+"@near", "--addr", p.near.api).start()
+		nodetest.Await(t, "the undo has written the key", func() bool { return bed.meshkv("get", "config/db/a", "--addr", p.near.api).code == codeOK })
+		p.near.run(p.near.advised(undo.interrupt(), "to see what it has written")).expect(t, codeOK, "db/a", "undo-")
+	})
+}
+
+// The deleted key has had flags from before a native delete, for which the full keyspace has no room.
+func TestUndoFreesFullKeyspaceOfConsulPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:5 app/b=1:1")
+		b.move(true)
+		b.run("del config/a")
+		since := b.now()
+		b.write("app/a=2:0 app/junk=" + strings.Repeat("x", 1000) + ":0")
+		b.run("keyspace set config --max-bytes 600")
+		nodetest.Settle(time.Second)
+		b.run("undo config --since " + since)
+		b.want("app/b=1:1")
+	})
 }
 
 func TestUndoRestoresDeletedMapOfConsulFlags(t *testing.T) {

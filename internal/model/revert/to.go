@@ -40,6 +40,21 @@ func To(have, want Value, nowMs int64) Plan {
 	return p
 }
 
+// Rewrite returns the plan that puts the current value of a register again, with its deadline.
+func Rewrite(live []*crdt.Cell, nowMs int64) Plan {
+	have := valueOf(live, nowMs, false)
+	p := Plan{Have: have, Want: have, Exists: true}
+	if have.ephemeral {
+		p.Skipped = undo.Bound
+		return p
+	}
+	u := unit{live: live, target: have.Parts}
+	if p.Edit, p.Skipped = u.edit(have, have, nowMs); p.Skipped == "" {
+		p.Action = undo.Put
+	}
+	return p
+}
+
 // RemovedAdds summarizes the changes of a counter for [ToCounter], given the live cells of the key and
 // its changes, newest first.
 func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Removed) {

@@ -34,7 +34,6 @@ type cursor struct {
 	Done     bool             // the earlier pages have had all of that key
 	Removed  bool             // the list of changes continues in the log of the removed keyspace
 	Listed   bool             // an earlier page of an undo has listed that key as written
-	Flags    bool             // an undo has finished all keys but the map of Consul flags
 }
 
 func (c cursor) String() string {
@@ -98,7 +97,7 @@ func (p *page) full(next cursor) bool {
 
 func (p *page) continueAt(next cursor) {
 	next.Node, next.AtMs = p.Node, p.start.AtMs
-	next.Removed, next.Flags = next.Removed || p.start.Removed, next.Flags || p.start.Flags
+	next.Removed = next.Removed || p.start.Removed
 	p.next, p.Next = next, next.String()
 }
 

@@ -55,9 +55,10 @@ type undoer struct {
 // A plannedKey is a key that is written or listed.
 type plannedKey struct {
 	repair.Write
-	strong    strongKey
-	indirect  bool  // see stepNotes
-	deletedMs int64 // when it was deleted, if the undo recreates it; otherwise 0
+	strong   strongKey
+	indirect bool // see stepNotes
+
+	haveFlags, wantFlags uint64 // the Consul flags of Have and Want
 }
 
 // undo fills the page of r.
@@ -93,20 +94,15 @@ func (k *Keeper) undo(ctx context.Context, r *reader) (err error) {
 	if u.request.Counters != nil {
 		return u.setCounters(ctx, writes)
 	}
-	if err := u.openConsul(ctx, writes); err != nil {
+	if err := u.openConsul(ctx); err != nil {
 		return err
 	}
 	if err := u.plan(ctx, writes); err != nil {
 		return err
 	}
-	u.continueAtFlags(writes)
-	if err := u.planFlags(ctx); err != nil {
-		return err
-	}
 	if writes {
 		err = u.execute(u.withOwnName(ctx), nil)
 	}
-	u.listFlags()
 	if writes && err == nil {
 		u.endLarge()
 	}
@@ -136,9 +132,6 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 	countsAll := u.request.Rollback && !writes
 	changedOnly := !u.request.Rollback || writes && u.request.Write.Deletes // a key expires without a change
 	err := u.eachKey(ctx, changedOnly, func(t *undolog.Timeline) (bool, error) {
-		if isFlags := u.consul.coversFlags && t.Key == consulmount.FlagsKey; isFlags != u.start.Flags {
-			return isFlags, nil // the map of flags has the last page to itself
-		}
 		next := cursor{Key: t.Key}
 		if writes && len(u.keys) == pageWrites {
 			u.continueAt(next)
@@ -153,9 +146,6 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 		}
 		if err != nil {
 			return false, err
-		}
-		if writes {
-			u.attachFlags(&k)
 		}
 		switch {
 		case u.large != nil: // endLarge ends the page
@@ -181,8 +171,12 @@ func (u *undoer) plan(ctx context.Context, writes bool) error {
 func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey, selected bool, err error) {
 	source := managed.Repair{Source: managed.History, NXKeys: u.request.NXKeys}
 	k.Key, k.strong.repair = t.Key, source
-	r := stepReader{undoer: u}
 	u.consul.spared = false
+	if u.consul.coversFlags && t.Key == consulmount.FlagsKey {
+		k.Plan, k.Owner, k.WantOwner = u.planFlagsMap(), managed.ConsulFlags, managed.ConsulFlags
+		return k, false, nil
+	}
+	r := stepReader{undoer: u, keepsSteps: u.consul.changedFlags(t.Key) != nil}
 	t.Keeps = u.keeps
 	if u.space != nil {
 		r.convert = k.strong.convert
@@ -205,6 +199,7 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	if u.request.Rollback && !selected && k.Skipped != undo.Expired {
 		k.Plan = revert.Plan{Exists: k.Exists}
 	}
+	u.attachFlags(&k, live, &r)
 	if r.afterRemoval && k.Skipped == undo.Unknown {
 		k.Skipped = undo.Restored
 	}
@@ -226,14 +221,11 @@ func (u *undoer) planKey(ctx context.Context, t *undolog.Timeline) (k plannedKey
 	}
 	u.result.AtStart += r.atStart
 	k.indirect = r.indirect
-	if k.Action == undo.Put && !k.Exists {
-		k.deletedMs = r.selectedMs
-	}
 	if k.Action != "" {
 		u.result.Restores += r.restores
 		u.result.RestoredMs = max(u.result.RestoredMs, r.restoredMs)
 	}
-	u.consul.note(&k, &r.stepNotes)
+	u.consul.note(&k)
 	return k, selected, err
 }
 
@@ -259,6 +251,10 @@ func (u *undoer) list(executed bool) {
 	for _, k := range u.keys {
 		listed := undo.Key{Key: k.Key, Action: k.Action, Current: describeValue(k.Have), Then: describeValue(k.Want)}
 		if k.Action != "" {
+			if k.Exists && k.Action == undo.Put && k.haveFlags != k.wantFlags {
+				listed.Current += fmt.Sprintf(" (flags %d)", k.haveFlags)
+				listed.Then += fmt.Sprintf(" (flags %d)", k.wantFlags)
+			}
 			if !executed && k.Have.Kind == crdt.KindRegister && k.Want.Kind == crdt.KindRegister {
 				if have, want := k.Have.Parts[0].Value, k.Want.Parts[0].Value; display.Truncated(have) || display.Truncated(want) {
 					listed.CurrentValue, listed.ThenValue = have, want

@@ -19,23 +19,12 @@ import (
 type consulUndo struct {
 	scan   *consulScan // nil if the keyspace has never served a prefix
 	spared bool        // the undo leaves a selected change of the current key alone
-	// fields maps the fields of consulmount.FlagsKey to the keys of the page whose flags are reverted
-	// without a write of their value. It is nil if the page reverts no such flags.
-	fields map[string]flaggedKey
-	// coversFlags means that the undo selects that map itself. It plans the map after all other keys,
-	// whose writes have reverted their own flags by then.
+	// coversFlags means that the undo selects consulmount.FlagsKey itself.
 	coversFlags bool
-	planned     bool // planFlags has added a write
-}
-
-// A flaggedKey is a key with a selected change, whose value the page does not write.
-type flaggedKey struct {
-	key       string
-	sameValue bool // it exists, and no earlier pass has written it
 }
 
 // openConsul sets u.consul.
-func (u *undoer) openConsul(ctx context.Context, writes bool) error {
+func (u *undoer) openConsul(ctx context.Context) error {
 	if u.space != nil {
 		return nil
 	}
@@ -47,9 +36,6 @@ func (u *undoer) openConsul(ctx context.Context, writes bool) error {
 		return err
 	}
 	u.consul.coversFlags = strings.HasPrefix(consulmount.FlagsKey, u.call.Key) && !u.request.OneKey || u.call.Key == consulmount.FlagsKey
-	if !u.consul.coversFlags && !u.request.Write.Deletes { // the second pass sees the deleted keys again
-		u.consul.fields = make(map[string]flaggedKey)
-	}
 	if u.consul.scan, err = u.scanConsul(ctx, mount); err != nil {
 		return err
 	}
@@ -57,10 +43,7 @@ func (u *undoer) openConsul(ctx context.Context, writes bool) error {
 		u.result.MovedFrom = mount.Strong + "/" + mount.Prefix
 		u.result.MovedMs = min(u.consul.scan.moves[0].toMs, u.Now.UnixMilli())
 	}
-	if writes {
-		return u.scanFlags(ctx)
-	}
-	return nil
+	return u.scanFlags(ctx)
 }
 
 // returnedTo returns undo.Result.ReturnedTo for a keyspace that serves no prefix. It reads the links,
@@ -105,12 +88,8 @@ func isInternal(key string) bool {
 	return key != consulmount.FolderKey && strings.HasPrefix(key, consulmount.Reserved)
 }
 
-// note takes the plan of a key, and lists the key if the undo spares one of its changes.
-func (c *consulUndo) note(k *plannedKey, steps *stepNotes) {
-	reverted := k.Action != "" || k.Skipped == ""
-	if c.fields != nil && steps.selected && reverted && !writesConsulValue(&k.Write) {
-		c.fields[consulmount.Field(k.Key)] = flaggedKey{key: k.Key, sameValue: k.Exists && k.Action == "" && !steps.written}
-	}
+// note lists the key if the undo spares one of its changes.
+func (c *consulUndo) note(k *plannedKey) {
 	if c.spared && k.Skipped == "" && !isInternal(k.Key) {
 		k.Skipped = managed.Moved
 	}

@@ -1,122 +1,168 @@
 package history
 
 import (
-	"context"
 	"maps"
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/undolog"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
-	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
-// writesConsulValue reports whether w puts, replaces or deletes a value that can have flags.
-func writesConsulValue(w *repair.Write) bool {
-	return w.Action != "" && (w.Have.Kind == crdt.KindRegister || w.Want.Kind == crdt.KindRegister)
+// A writeID identifies a write in the timelines of all keys that it has changed.
+type writeID struct {
+	record undolog.Position
+	atMs   int64
+	writer crdt.Inc
 }
 
-// attachFlags makes the write of a value also revert the key's flags, so that no reader sees one
-// without the other. Flags that have not changed are written again: otherwise a concurrent Consul
-// write would replace them, although its value loses the conflict.
-func (u *undoer) attachFlags(k *plannedKey) {
-	if u.consul.scan == nil || !writesConsulValue(&k.Write) {
+func writeOf(s *undolog.Step) writeID { return writeID{s.Position, s.AtMs, s.Writer} }
+
+// A keyStep is a change of a key, as far as its flags depend on it.
+type keyStep struct {
+	write  writeID
+	choice revert.Choice
+	byUndo bool
+}
+
+// A flagsPlan is the plan of one key's field in consulmount.FlagsKey.
+type flagsPlan struct {
+	revert.Plan
+	overtaken bool // a write that is not selected has changed only the key, after the field's selected changes
+}
+
+// changedFlags returns the timeline of a key's flags, or nil if they have not changed.
+func (c *consulUndo) changedFlags(key string) *flagsField {
+	if c.scan == nil || len(c.scan.flags) == 0 {
+		return nil
+	}
+	return c.scan.flags[consulmount.Field(key)]
+}
+
+// attachFlags makes k revert the key's flags in the write of its value, so that no reader sees one without
+// the other. If only the flags differ, k writes the value again, as Consul's clients do. live holds the
+// key's cells.
+func (u *undoer) attachFlags(k *plannedKey, live []*crdt.Cell, r *stepReader) {
+	onlyFlags := k.Action == ""
+	plain := k.Have.Kind == crdt.KindRegister || !onlyFlags && k.Want.Kind == crdt.KindRegister
+	if u.consul.scan == nil || !plain || onlyFlags && (k.Skipped != "" || len(r.keySteps) == 0 || !r.selected && !u.consul.coversFlags) {
 		return
 	}
-	field := consulmount.Field(k.Key)
-	path, _ := crdt.FieldPath(field) // a hash is a valid name
-	live := u.replica.Keyspace.Undo().CellsAt(consulmount.FlagsKey, path)
-	if p := u.revertFlags([]string{field}, k.deletedMs); p.Action != "" {
-		k.Edit.Attach(live, p.Want.Parts)
-	} else if k.Want.Kind == crdt.KindRegister {
-		ofValue := slices.DeleteFunc(slices.Clone(live), func(c *crdt.Cell) bool {
-			return consulmount.Flags{field: string(c.Value)}.Of(k.Key, k.Want.Parts[0].Value) == 0
-		})
-		if len(ofValue) > 0 {
-			k.Edit.Attach(live, []*crdt.Cell{slices.MaxFunc(ofValue, (*crdt.Cell).Compare)})
+	path, _ := crdt.FieldPath(consulmount.Field(k.Key)) // a hash is a valid name
+	have := u.replica.Keyspace.Undo().CellsAt(consulmount.FlagsKey, path)
+	p := u.planFlags(k, r)
+	k.haveFlags, _ = flagsOf(k.Key, k.Have, newest(have))
+	switch {
+	case onlyFlags:
+		k.wantFlags, _ = flagsOf(k.Key, k.Have, p.Want.Parts)
+		if p.Action == "" || k.wantFlags == k.haveFlags {
+			k.Skipped = p.Skipped
+		} else if p.overtaken {
+			k.Skipped = undo.Changed
+		} else {
+			k.Plan = revert.Rewrite(live, u.Now.UnixMilli())
+			k.Edit.Attach(have, p.Want.Parts)
+		}
+	case k.Action == undo.Delete && len(have) == 0: // a full keyspace would refuse a delete that adds a field
+	case p.Action != "":
+		k.wantFlags, _ = flagsOf(k.Key, k.Want, p.Want.Parts)
+		k.Edit.Attach(have, p.Want.Parts)
+	default:
+		// Unchanged flags are written again. Otherwise a concurrent Consul write would replace them,
+		// although its value loses the conflict.
+		var cells []*crdt.Cell
+		if k.wantFlags, cells = flagsOf(k.Key, k.Want, have); k.wantFlags != 0 {
+			k.Edit.Attach(have, cells)
 		}
 	}
 }
 
-// planFlags puts the write that reverts u.consul.fields in front of u.keys. It comes first, so that
-// the page can end after any other write.
-func (u *undoer) planFlags(ctx context.Context) error {
-	if len(u.consul.fields) == 0 {
-		return nil
+// flagsOf returns the newest flags that the cells of a key's field hold for the value v, and their cell.
+func flagsOf(key string, v revert.Value, cells []*crdt.Cell) (flags uint64, cell []*crdt.Cell) {
+	if v.Kind != crdt.KindRegister {
+		return 0, nil
 	}
-	if err := u.scanFlags(ctx); err != nil {
-		return err
+	for _, c := range slices.Backward(slices.SortedFunc(slices.Values(cells), (*crdt.Cell).Compare)) {
+		if flags := (consulmount.Flags{consulmount.Field(key): string(c.Value)}).Of(key, v.Parts[0].Value); flags != 0 {
+			return flags, []*crdt.Cell{c}
+		}
 	}
-	var k plannedKey
-	k.Key, k.Owner, k.WantOwner = consulmount.FlagsKey, managed.ConsulFlags, managed.ConsulFlags
-	if k.Plan = u.revertFlags(slices.Sorted(maps.Keys(u.consul.fields)), 0); k.Action != "" {
-		u.keys, u.consul.planned = slices.Insert(u.keys, 0, k), true
-	}
-	return nil
+	return 0, nil
 }
 
-// revertFlags takes the given fields from the scan, and returns their plan. If deletedMs is not 0, it
-// also reverts their removals from that time on. A native delete leaves the flags, so a later Consul
-// delete removes only them. They must return with their key, although that later delete is not selected.
-func (u *undoer) revertFlags(fields []string, deletedMs int64) revert.Plan {
-	live, steps := u.consul.scan.takeFlags(fields)
+// newest returns the one of a field's cells that reads see, if there is one.
+func newest(cells []*crdt.Cell) []*crdt.Cell {
+	if len(cells) == 0 {
+		return nil
+	}
+	return []*crdt.Cell{slices.MaxFunc(cells, (*crdt.Cell).Compare)}
+}
+
+// planFlags plans the field of the key that r has read. A change of the field is selected if the same
+// write's change of the key is. On its own, a put with the flags 0 would look like a delete.
+func (u *undoer) planFlags(k *plannedKey, r *stepReader) (p flagsPlan) {
+	field := u.consul.changedFlags(k.Key)
+	if field == nil {
+		return p
+	}
+	ages := make(map[writeID]int, len(r.keySteps))
+	for age, s := range r.keySteps {
+		ages[s.write] = age
+	}
+	newestSelected := slices.IndexFunc(r.keySteps, func(s keyStep) bool { return s.choice == revert.Selected })
+	recreates := k.Action == undo.Put && !k.Exists
+	changed := make(map[writeID]bool)
+	var selectedMs int64
+	p.Plan = u.planFields([]*flagsField{field}, func(s *undolog.Step, choice revert.Choice) revert.Choice {
+		age, withKey := ages[writeOf(s)]
+		if withKey {
+			choice = r.keySteps[age].choice
+		}
+		// A native delete leaves the flags, so a later Consul delete removes only them. They must
+		// return with their key, although that later delete is not selected.
+		later := s.AtMs >= r.selectedMs && (!withKey || age < newestSelected)
+		if recreates && later && len(s.Added) == 0 {
+			choice = revert.Selected
+		}
+		changed[writeOf(s)] = true
+		if choice == revert.Selected {
+			selectedMs = max(selectedMs, s.AtMs)
+		}
+		return choice
+	})
+	for _, s := range r.keySteps {
+		if s.write.atMs < selectedMs || changed[s.write] && s.choice == revert.Selected {
+			break
+		}
+		stays := s.choice != revert.Selected && s.choice != revert.Neutral && !s.byUndo
+		p.overtaken = p.overtaken || stays && !changed[s.write]
+	}
+	return p
+}
+
+// planFlagsMap plans consulmount.FlagsKey itself. It omits the fields of the keys that have changed,
+// because those keys plan their own.
+func (u *undoer) planFlagsMap() revert.Plan {
+	fields := slices.DeleteFunc(slices.Collect(maps.Values(u.consul.scan.flags)), func(f *flagsField) bool { return f.keyChanged })
+	return u.planFields(fields, func(_ *undolog.Step, own revert.Choice) revert.Choice { return own })
+}
+
+// planFields plans a map that has only the given fields. choose may override the choice of a step.
+func (u *undoer) planFields(fields []*flagsField, choose func(s *undolog.Step, own revert.Choice) revert.Choice) revert.Plan {
+	live, steps := mergeFields(fields)
 	if len(steps) == 0 {
 		return revert.Plan{}
 	}
-	choose := func(s *undolog.Step) revert.Choice {
-		if deletedMs != 0 && s.AtMs >= deletedMs && len(s.Added) == 0 {
-			return revert.Selected
-		}
-		return u.choose(s)
-	}
+	r := stepReader{undoer: u}
 	return revert.Key(live, func(yield func(revert.Step) bool) {
 		for _, s := range steps {
-			if !yield(revert.Step{AtMs: s.AtMs, Choice: choose(&s), ByUndo: isUndo(s.Author.Client), Removed: s.Removed, Added: s.Added}) {
+			step, _ := r.step(&s) // the scan has no earlier steps
+			step.Choice = choose(&s, step.Choice)
+			if !yield(step) {
 				return
 			}
 		}
 	}, u.Now.UnixMilli())
-}
-
-// continueAtFlags must be called when the page has been planned. If that page would be the last one,
-// it adds one for the map of flags. The pass for the deletes leaves the map to the second pass.
-func (u *undoer) continueAtFlags(writes bool) {
-	last := u.Next == "" && u.large == nil
-	if last && u.consul.coversFlags && !u.start.Flags && !(writes && u.request.Write.Deletes) {
-		u.continueAt(cursor{Key: consulmount.FlagsKey, Flags: true})
-	}
-}
-
-// keyOf returns the key of the page whose flags a cell of the map holds.
-func (c *consulUndo) keyOf(cell *crdt.Cell) (k flaggedKey, ok bool) {
-	k, ok = c.fields[fieldOf(cell)]
-	return k, ok
-}
-
-// listFlags takes the write of planFlags out of u.keys again. In its place, it lists the keys of
-// which only the flags change.
-func (u *undoer) listFlags() {
-	if !u.consul.planned || len(u.keys) == 0 {
-		return
-	}
-	flags := u.keys[0]
-	u.keys = u.keys[1:]
-	if flags.Action == "" {
-		u.result.Keys = append(u.result.Keys, undo.Key{Key: flags.Key, Action: undo.Skip, Reason: flags.Skipped})
-		return
-	}
-	var keys []string
-	for _, cell := range slices.Concat(flags.Have.Parts, flags.Want.Parts) {
-		if k, ok := u.consul.keyOf(cell); ok && k.sameValue {
-			keys = append(keys, k.key)
-		}
-	}
-	slices.Sort(keys)
-	for _, key := range slices.Compact(keys) {
-		u.result.Equal = max(u.result.Equal-1, 0)
-		u.result.Keys = append(u.result.Keys, undo.Key{Key: key, Action: undo.Put, Current: "(other Consul flags)", Then: "(the same value)"})
-	}
 }

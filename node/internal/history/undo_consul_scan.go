@@ -26,8 +26,7 @@ const (
 type consulScan struct {
 	mount consulmount.Mount // when moves was read
 	moves []period          // in which a move was writing, newest first
-	// flags holds the fields of consulmount.FlagsKey that have changed, and that no page has taken yet.
-	// It is nil until a page needs it.
+	// flags holds the fields of consulmount.FlagsKey that have changed. It is nil until scanFlags has run.
 	flags map[string]*flagsField
 }
 
@@ -38,6 +37,8 @@ type period struct{ fromMs, toMs int64 }
 type flagsField struct {
 	live    []*crdt.Cell
 	changes []flagsChange
+	// keyChanged means that the undo selects the map, and also the field's key, which has changed.
+	keyChanged bool
 }
 
 // A flagsChange is a cell of a field that a step has removed, or else the dot of one that it has added.
@@ -112,7 +113,7 @@ func (u *undoer) scanConsul(ctx context.Context, mount consulmount.Mount) (*cons
 	}
 	s = &consulScan{mount: mount}
 	// A move fills this map before its first write, and empties it after its last.
-	return s, u.walkKey(ctx, consulmount.CopiesKey, func(t *undolog.Timeline) {
+	return s, u.walkKey(ctx, undolog.Query{Prefix: consulmount.CopiesKey}, func(t *undolog.Timeline) {
 		fields, endMs := len(t.Live), int64(math.MaxInt64)
 		for step, ok := t.Back(); ok; step, ok = t.Back() {
 			if fields == 0 {
@@ -142,7 +143,7 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 		}
 		flags[field].changes = append(flags[field].changes, c)
 	}
-	return u.walkKey(ctx, consulmount.FlagsKey, func(t *undolog.Timeline) {
+	err := u.walkKey(ctx, undolog.Query{Prefix: consulmount.FlagsKey, Predecessor: u.query.Predecessor}, func(t *undolog.Timeline) {
 		if _, changed := t.Peek(); !changed {
 			return
 		}
@@ -171,17 +172,26 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 			}
 		}
 	})
+	if err != nil || len(flags) == 0 || !u.consul.coversFlags {
+		return err
+	}
+	_, _, err = u.log.Keys(ctx, u.query, "", true, u.source, func(t *undolog.Timeline) (bool, error) {
+		if f := flags[consulmount.Field(t.Key)]; f != nil {
+			s, changed := t.Peek()
+			f.keyChanged = changed && s.AtMs >= u.sinceMs
+		}
+		return true, nil
+	})
+	return err
 }
 
-// takeFlags removes the given fields from s, and returns the timeline of a map that has only those.
-func (s *consulScan) takeFlags(fields []string) (live []*crdt.Cell, steps []undolog.Step) {
+// mergeFields returns the timeline of a map that has only the given fields.
+func mergeFields(fields []*flagsField) (live []*crdt.Cell, steps []undolog.Step) {
 	var changes []flagsChange
-	for _, name := range fields {
-		if f := s.flags[name]; f != nil {
-			live, changes = append(live, f.live...), append(changes, f.changes...)
-			delete(s.flags, name)
-		}
+	for _, f := range fields {
+		live, changes = append(live, f.live...), append(changes, f.changes...)
 	}
+	slices.SortFunc(live, crdt.ComparePaths)
 	slices.SortStableFunc(changes, func(a, b flagsChange) int { return cmp.Compare(a.age, b.age) })
 	for i, c := range changes {
 		if i == 0 || c.age != changes[i-1].age {
@@ -205,10 +215,10 @@ func fieldOf(c *crdt.Cell) string {
 	return ""
 }
 
-// walkKey passes the timeline of one key to visit, unless the key neither exists nor has changed.
-func (u *undoer) walkKey(ctx context.Context, key string, visit func(*undolog.Timeline)) error {
-	q := undolog.Query{AtMs: u.query.AtMs, Prefix: key, Exact: true, Lenders: u.query.Lenders}
-	_, _, err := u.log.Keys(ctx, q, key, false, u.source, func(t *undolog.Timeline) (bool, error) {
+// walkKey passes the timeline of the key q.Prefix to visit, unless the key neither exists nor has changed.
+func (u *undoer) walkKey(ctx context.Context, q undolog.Query, visit func(*undolog.Timeline)) error {
+	q.AtMs, q.Exact, q.Lenders = u.query.AtMs, true, u.query.Lenders
+	_, _, err := u.log.Keys(ctx, q, q.Prefix, false, u.source, func(t *undolog.Timeline) (bool, error) {
 		t.Keeps = u.keeps
 		visit(t)
 		return true, nil

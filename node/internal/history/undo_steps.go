@@ -3,7 +3,6 @@ package history
 import (
 	"iter"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
@@ -17,11 +16,13 @@ type stepReader struct {
 	undoer  *undoer
 	convert func([]*crdt.Cell) []*crdt.Cell // nil in an eventual keyspace
 	stepNotes
+
+	keepsSteps bool      // the key's Consul flags have changed
+	keySteps   []keyStep // newest first; empty unless keepsSteps is set
 }
 
 type stepNotes struct {
 	selected                   bool  // some change is selected
-	written                    bool  // an earlier pass of this undo has written the key
 	afterRemoval               bool  // some change may be the restore of a removed keyspace
 	undated                    bool  // a late delete without a time has removed a value; see stepReader.step
 	indirect                   bool  // a selected change has come from anti-entropy, and so may hide values that were overwritten meanwhile
@@ -67,7 +68,9 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 	name, restores := s.Author.SplitClient()
 	r.undoer.noteClient(name)
 	r.afterRemoval = r.afterRemoval || step.Choice == revert.Unknown && r.undoer.mayRestore(s)
-	r.written = r.written || strings.HasSuffix(s.Author.Client, "undo-"+r.undoer.request.Write.ID)
+	if r.keepsSteps {
+		r.keySteps = append(r.keySteps, keyStep{writeOf(s), step.Choice, step.ByUndo})
+	}
 	r.undated = r.undated || step.Choice == revert.Late && s.Undated() && slices.ContainsFunc(s.Removed, isWholeValue)
 	if step.Choice == revert.Selected {
 		foreign := step.ByUndo && r.undoer.mayHaveReadMore(s)
