@@ -270,18 +270,45 @@ func TestUndoFreesFullKeyspaceOfConsulPrefix(t *testing.T) {
 	})
 }
 
-func TestUndoRestoresDeletedMapOfConsulFlags(t *testing.T) {
-	for _, command := range []string{"undo config --since ", "keyspace rollback config --to ", "undo config/~meshkv/consul-flags --exact --since "} {
-		t.Run(command, func(t *testing.T) {
+func TestUndoRestoresMapOfConsulFlags(t *testing.T) {
+	const flags = "config/~meshkv/consul-flags"
+	for _, command := range []string{"undo config --since ", "keyspace rollback config --to ", "undo " + flags + " --exact --since "} {
+		for _, write := range []string{"del " + flags, "expire " + flags + " 1s", "expire " + flags + " 1m"} {
+			t.Run(command+write, func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					b := newConsulBed(t, bed, "host-1")
+					b.write("app/a=1:1 app/é=1:2")
+					b.move(true)
+					since := b.now()
+					b.run(write)
+					nodetest.Settle(10 * time.Second)
+					b.run(command+since).expect(t, codeOK, "1 put, 0 deleted")
+					nodetest.Settle(time.Minute)
+					b.want("app/a=1:1 app/é=1:2")
+				})
+			})
+		}
+	}
+}
+
+// The rate limit ends the pages early, so that the later keys are written after the flags have been scanned.
+func TestRollbackRevertsConsulFlagsThatChangeMeanwhile(t *testing.T) {
+	for _, scope := range []string{"config", "config --prefix db/"} {
+		t.Run(scope, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
-				b := newConsulBed(t, bed, "host-1")
-				b.write("app/a=1:1 app/é=1:2")
-				b.move(true)
-				since := b.now()
-				b.run("del config/~meshkv/consul-flags")
-				b.want("app/a=1:0 app/é=1:0")
-				b.run(command+since).expect(t, codeOK, "1 put, 0 deleted")
-				b.want("app/a=1:1 app/é=1:2")
+				const before = "app/db/a=1:1 app/db/b=1:2 app/db/w=1:0 app/db/x=1:3 app/db/y=1:4 app/db/z=1:5"
+				p := newConsulPair(bed, before)
+				since := p.near.now()
+				p.near.write("app/db/a app/db/b")
+				p.near.run("keyspace set config --rate 1")
+				p.cut()
+				rollback := bed.command(strings.Fields("keyspace rollback " + scope + " --to " + since + "@near --addr " + p.near.api)...).start()
+				nodetest.Await(t, "the first key is back", func() bool { return bed.meshkv("get", "config/db/a", "--addr", p.near.api).code == codeOK })
+				p.near.run("keyspace set config --rate 100")
+				nodetest.Settle(500 * time.Millisecond)
+				p.near.write("app/db/w=1:7 app/db/x=1:8 app/db/y=2:9 app/db/z")
+				rollback.wait().expect(t, codeOK, "6 put")
+				p.healAndWant(before)
 			})
 		})
 	}

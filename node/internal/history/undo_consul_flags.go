@@ -47,12 +47,18 @@ func (c *consulUndo) changedFlags(key string) *flagsField {
 func (u *undoer) attachFlags(k *plannedKey, live []*crdt.Cell, r *stepReader) {
 	onlyFlags := k.Action == ""
 	plain := k.Have.Kind == crdt.KindRegister || !onlyFlags && k.Want.Kind == crdt.KindRegister
-	if u.consul.scan == nil || !plain || onlyFlags && (k.Skipped != "" || len(r.keySteps) == 0 || !r.selected && !u.consul.coversFlags) {
+	concerned := r.selected || u.consul.coversFlags && len(r.keySteps) > 0 // see planFlagsMap
+	if u.consul.scan == nil || !plain || onlyFlags && (k.Skipped != "" || !concerned) {
 		return
 	}
-	path, _ := crdt.FieldPath(consulmount.Field(k.Key)) // a hash is a valid name
+	field := consulmount.Field(k.Key)
+	path, _ := crdt.FieldPath(field) // a hash is a valid name
 	have := u.replica.Keyspace.Undo().CellsAt(consulmount.FlagsKey, path)
-	p := u.planFlags(k, r)
+	scanned := u.consul.scan.live[field]
+	p := u.planFlags(k, scanned, r)
+	if _, changed := u.stepBetween(scanned, have); changed && u.request.Rollback && p.Action == "" {
+		p.Action, p.Want.Parts = undo.Put, newest(scanned) // a rollback also reverts the writes that follow the scan
+	}
 	k.haveFlags, _ = flagsOf(k.Key, k.Have, newest(have))
 	switch {
 	case onlyFlags:
@@ -102,7 +108,7 @@ func newest(cells []*crdt.Cell) []*crdt.Cell {
 
 // planFlags plans the field of the key that r has read. A change of the field is selected if the same
 // write's change of the key is. On its own, a put with the flags 0 would look like a delete.
-func (u *undoer) planFlags(k *plannedKey, r *stepReader) (p flagsPlan) {
+func (u *undoer) planFlags(k *plannedKey, live []*crdt.Cell, r *stepReader) (p flagsPlan) {
 	field := u.consul.changedFlags(k.Key)
 	if field == nil {
 		return p
@@ -115,7 +121,7 @@ func (u *undoer) planFlags(k *plannedKey, r *stepReader) (p flagsPlan) {
 	recreates := k.Action == undo.Put && !k.Exists
 	changed := make(map[writeID]bool)
 	var selectedMs int64
-	p.Plan = u.planFields([]*flagsField{field}, func(s *undolog.Step, choice revert.Choice) revert.Choice {
+	p.Plan = u.planFields(live, []*flagsField{field}, func(s *undolog.Step, choice revert.Choice) revert.Choice {
 		age, withKey := ages[writeOf(s)]
 		if withKey {
 			choice = r.keySteps[age].choice
@@ -142,16 +148,18 @@ func (u *undoer) planFlags(k *plannedKey, r *stepReader) (p flagsPlan) {
 	return p
 }
 
-// planFlagsMap plans consulmount.FlagsKey itself. It omits the fields of the keys that have changed,
-// because those keys plan their own.
+// planFlagsMap plans consulmount.FlagsKey itself. It ignores the changes of a field whose key has changed
+// too, because that key plans its field.
 func (u *undoer) planFlagsMap() revert.Plan {
+	live := slices.Concat(slices.Collect(maps.Values(u.consul.scan.live))...)
+	slices.SortFunc(live, crdt.ComparePaths)
 	fields := slices.DeleteFunc(slices.Collect(maps.Values(u.consul.scan.flags)), func(f *flagsField) bool { return f.keyChanged })
-	return u.planFields(fields, func(_ *undolog.Step, own revert.Choice) revert.Choice { return own })
+	return u.planFields(live, fields, func(_ *undolog.Step, own revert.Choice) revert.Choice { return own })
 }
 
-// planFields plans a map that has only the given fields. choose may override the choice of a step.
-func (u *undoer) planFields(fields []*flagsField, choose func(s *undolog.Step, own revert.Choice) revert.Choice) revert.Plan {
-	live, steps := mergeFields(fields)
+// planFields plans a map in which only the given fields have changed. choose may override the choice of a step.
+func (u *undoer) planFields(live []*crdt.Cell, fields []*flagsField, choose func(s *undolog.Step, own revert.Choice) revert.Choice) revert.Plan {
+	steps := stepsOf(fields)
 	if len(steps) == 0 {
 		return revert.Plan{}
 	}

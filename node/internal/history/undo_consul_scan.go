@@ -28,14 +28,14 @@ type consulScan struct {
 	moves []period          // in which a move was writing, newest first
 	// flags holds the fields of consulmount.FlagsKey that have changed. It is nil until scanFlags has run.
 	flags map[string]*flagsField
+	live  map[string][]*crdt.Cell // the cells of every field when flags was read
 }
 
 // A period includes both of its ends.
 type period struct{ fromMs, toMs int64 }
 
-// A flagsField is the timeline of one key's flags.
+// A flagsField holds the changes of one key's flags.
 type flagsField struct {
-	live    []*crdt.Cell
 	changes []flagsChange
 	// keyChanged means that the undo selects the map, and also the field's key, which has changed.
 	keyChanged bool
@@ -135,8 +135,8 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 	if u.consul.scan.flags != nil {
 		return nil
 	}
-	flags := make(map[string]*flagsField)
-	u.consul.scan.flags = flags
+	flags, live := make(map[string]*flagsField), make(map[string][]*crdt.Cell)
+	u.consul.scan.flags, u.consul.scan.live = flags, live
 	note := func(field string, c flagsChange) {
 		if flags[field] == nil {
 			flags[field] = new(flagsField)
@@ -144,12 +144,10 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 		flags[field].changes = append(flags[field].changes, c)
 	}
 	err := u.walkKey(ctx, undolog.Query{Prefix: consulmount.FlagsKey, Predecessor: u.query.Predecessor}, func(t *undolog.Timeline) {
-		if _, changed := t.Peek(); !changed {
-			return
-		}
 		fields := make(map[crdt.Dot]string, len(t.Live))
 		for _, c := range t.Live {
-			fields[c.Dot] = fieldOf(c)
+			field := fieldOf(c)
+			fields[c.Dot], live[field] = field, append(live[field], c)
 		}
 		age := 0
 		for s := range t.Writes() {
@@ -166,11 +164,6 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 			s.Removed, s.Added = nil, nil
 			age++
 		}
-		for _, c := range t.Live {
-			if f := flags[fields[c.Dot]]; f != nil {
-				f.live = append(f.live, c)
-			}
-		}
 	})
 	if err != nil || len(flags) == 0 || !u.consul.coversFlags {
 		return err
@@ -185,13 +178,12 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 	return err
 }
 
-// mergeFields returns the timeline of a map that has only the given fields.
-func mergeFields(fields []*flagsField) (live []*crdt.Cell, steps []undolog.Step) {
+// stepsOf returns the steps of a map in which only the given fields have changed.
+func stepsOf(fields []*flagsField) (steps []undolog.Step) {
 	var changes []flagsChange
 	for _, f := range fields {
-		live, changes = append(live, f.live...), append(changes, f.changes...)
+		changes = append(changes, f.changes...)
 	}
-	slices.SortFunc(live, crdt.ComparePaths)
 	slices.SortStableFunc(changes, func(a, b flagsChange) int { return cmp.Compare(a.age, b.age) })
 	for i, c := range changes {
 		if i == 0 || c.age != changes[i-1].age {
@@ -204,7 +196,7 @@ func mergeFields(fields []*flagsField) (live []*crdt.Cell, steps []undolog.Step)
 			step.Added = append(step.Added, c.added)
 		}
 	}
-	return live, steps
+	return steps
 }
 
 // fieldOf returns the field of consulmount.FlagsKey that a cell holds, or "".
