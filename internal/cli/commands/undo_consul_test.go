@@ -291,6 +291,24 @@ func TestUndoRestoresMapOfConsulFlags(t *testing.T) {
 	}
 }
 
+func TestUndoRemovesTTLOfEmptyMapOfConsulFlags(t *testing.T) {
+	for _, command := range []string{"undo config --since ", "keyspace rollback config --to "} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1 app/é=1:2")
+				b.move(true)
+				since := b.now()
+				b.run("expire config/~meshkv/consul-flags 1m")
+				b.write("app/a app/é")
+				b.run(command + since)
+				nodetest.Settle(2 * time.Minute)
+				b.want("app/a=1:1 app/é=1:2")
+			})
+		})
+	}
+}
+
 // The rate limit ends the pages early, so that the later keys are written after the flags have been scanned.
 func TestRollbackRevertsConsulFlagsThatChangeMeanwhile(t *testing.T) {
 	for _, scope := range []string{"config", "config --prefix db/"} {

@@ -55,6 +55,13 @@ func Rewrite(live []*crdt.Cell, nowMs int64) Plan {
 	return p
 }
 
+// RemoveTTL returns the plan that removes ttl, the last cells of a map. It holds even if fields are added meanwhile.
+func RemoveTTL(ttl []*crdt.Cell) Plan {
+	e := Edit{Key: ttl[0].Key, scope: &scope{kinds: 1 << crdt.KindMap, heads: ttl}}
+	e.Attach(ttl, nil)
+	return Plan{Action: undo.Put, Edit: e}
+}
+
 // RemovedAdds summarizes the changes of a counter for [ToCounter], given the live cells of the key and
 // its changes, newest first.
 func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Removed) {

@@ -154,7 +154,22 @@ func (u *undoer) planFlagsMap() revert.Plan {
 	live := slices.Concat(slices.Collect(maps.Values(u.consul.scan.live))...)
 	slices.SortFunc(live, crdt.ComparePaths)
 	fields := slices.DeleteFunc(slices.Collect(maps.Values(u.consul.scan.flags)), func(f *flagsField) bool { return f.keyChanged })
-	return u.planFields(live, fields, func(_ *undolog.Step, own revert.Choice) revert.Choice { return own })
+	p := u.planFields(live, fields, func(_ *undolog.Step, own revert.Choice) revert.Choice { return own })
+	if p.Action == "" && u.selectsBareTTL(live) {
+		return revert.RemoveTTL(live) // or else it would apply to the fields that return with their keys
+	}
+	return p
+}
+
+// selectsBareTTL reports whether a selected change has set a TTL, which is all that is left of the map.
+func (u *undoer) selectsBareTTL(live []*crdt.Cell) bool {
+	ttl := u.consul.scan.flags[""]
+	if ttl == nil || slices.ContainsFunc(live, func(c *crdt.Cell) bool { return c.Kind != crdt.KindExpiry }) {
+		return false
+	}
+	return slices.ContainsFunc(ttl.changes, func(change flagsChange) bool {
+		return !u.keeps(change.step) && slices.ContainsFunc(live, func(c *crdt.Cell) bool { return c.Dot == change.added })
+	})
 }
 
 // planFields plans a map in which only the given fields have changed. choose may override the choice of a step.
