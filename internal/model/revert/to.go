@@ -55,11 +55,13 @@ func Rewrite(live []*crdt.Cell, nowMs int64) Plan {
 	return p
 }
 
-// RemoveTTL returns the plan that removes ttl, the last cells of a map. It holds even if fields are added meanwhile.
-func RemoveTTL(ttl []*crdt.Cell) Plan {
+// RemoveTTL returns the edit that removes ttl, the last cells of a map, as an ordinary write to the empty
+// map would. It still holds after the undo has restored fields of the map.
+func RemoveTTL(ttl []*crdt.Cell) Edit {
 	e := Edit{Key: ttl[0].Key, scope: &scope{kinds: 1 << crdt.KindMap, heads: ttl}}
 	e.Attach(ttl, nil)
-	return Plan{Action: undo.Put, Edit: e}
+	e.setExpiry = true // a field that a client has put meanwhile carries the deadline
+	return e
 }
 
 // RemovedAdds summarizes the changes of a counter for [ToCounter], given the live cells of the key and

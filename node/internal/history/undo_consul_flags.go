@@ -156,7 +156,7 @@ func (u *undoer) planFlagsMap() revert.Plan {
 	fields := slices.DeleteFunc(slices.Collect(maps.Values(u.consul.scan.flags)), func(f *flagsField) bool { return f.keyChanged })
 	p := u.planFields(live, fields, func(_ *undolog.Step, own revert.Choice) revert.Choice { return own })
 	if p.Action == "" && u.selectsBareTTL(live) {
-		return revert.RemoveTTL(live) // or else it would apply to the fields that return with their keys
+		p.Action, p.Edit = undo.Put, revert.RemoveTTL(live) // or else it would apply to the fields that return with their keys
 	}
 	return p
 }
