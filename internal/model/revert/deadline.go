@@ -13,7 +13,7 @@ type deadlineWalk struct {
 	unit unit // sees each expiry cell as a register; see asRegisters
 
 	// orphans are expiry cells that a cleanup has removed. Their removal belongs to the next older
-	// change, which has removed the key's last element.
+	// change, which has removed the key's last element, unless the caller has omitted that change.
 	orphans []*crdt.Cell
 	newer   change // the last change that was not a cleanup
 
@@ -70,6 +70,8 @@ func (w *deadlineWalk) back(ch change, cleanup bool) {
 		w.renewedMs = ch.atMs
 	}
 	w.noteCells(ch.removed)
+	// A cell did not exist before the change that has added it.
+	w.orphans = slices.DeleteFunc(w.orphans, func(c *crdt.Cell) bool { return slices.ContainsFunc(ch.added, isCell(c)) })
 	ch.removed = append(asRegisters(ch.removed), w.orphans...)
 	w.orphans = nil
 	// The delete of a large key consists of several changes with the same time.
