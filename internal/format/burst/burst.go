@@ -64,6 +64,12 @@ func IsExpiry(c client.PastChange) bool {
 	return c.New == nil && timed && !c.Time.Before(c.Old.Expires)
 }
 
+// isBookkeeping reports whether c changes one of the maps that describe the keys of a Consul prefix.
+// It belongs to no burst: a map spans unrelated keys, and the undo of a key reverts its flags.
+func isBookkeeping(c client.PastChange) bool {
+	return c.Key == managed.ConsulFlagsKey || c.Key == managed.ConsulCopiesKey
+}
+
 type author struct {
 	node, client string
 	deletes      bool
@@ -102,7 +108,7 @@ func NewGrouper(keyspace string, limit int) *Grouper {
 func (g *Grouper) Add(c client.PastChange) int {
 	if b := g.Extend(c); b != nil {
 		return b.Count
-	} else if IsExpiry(c) || c.RemovesKeyspace {
+	} else if IsExpiry(c) || isBookkeeping(c) || c.RemovesKeyspace {
 		return 0
 	}
 	if g.started++; g.started%(4*g.limit) == 0 {
@@ -125,7 +131,7 @@ func (g *Grouper) Extend(c client.PastChange) *Burst {
 		g.removed = c.Time
 		return nil
 	}
-	if IsExpiry(c) {
+	if IsExpiry(c) || isBookkeeping(c) {
 		return nil
 	}
 	at := placeOf(c)

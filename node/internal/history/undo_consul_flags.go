@@ -149,12 +149,17 @@ func (u *undoer) planFlags(k *plannedKey, live []*crdt.Cell, r *stepReader) (p f
 }
 
 // planFlagsMap plans consulmount.FlagsKey itself. It ignores the changes of a field whose key has changed
-// too, because that key plans its field.
+// too, because that key plans its field. A write to a key that the undo does not cover keeps its flags.
 func (u *undoer) planFlagsMap() revert.Plan {
 	live := slices.Concat(slices.Collect(maps.Values(u.consul.scan.live))...)
 	slices.SortFunc(live, crdt.ComparePaths)
 	fields := slices.DeleteFunc(slices.Collect(maps.Values(u.consul.scan.flags)), func(f *flagsField) bool { return f.keyChanged })
-	p := u.planFields(live, fields, func(_ *undolog.Step, own revert.Choice) revert.Choice { return own })
+	p := u.planFields(live, fields, func(s *undolog.Step, own revert.Choice) revert.Choice {
+		if u.consul.scan.elsewhere[writeOf(s)] {
+			return revert.Unselected
+		}
+		return own
+	})
 	if p.Action == "" && u.selectsBareTTL(live) {
 		p.Action, p.Edit = undo.Put, revert.RemoveTTL(live) // or else it would apply to the fields that return with their keys
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,6 +30,9 @@ type consulScan struct {
 	// flags holds the fields of consulmount.FlagsKey that have changed. It is nil until scanFlags has run.
 	flags map[string]*flagsField
 	live  map[string][]*crdt.Cell // the cells of every field when flags was read
+	// elsewhere holds the writes to the keys that have changed flags, and that the undo does not
+	// cover. It is set only if the undo covers the map itself.
+	elsewhere map[writeID]bool
 }
 
 // A period includes both of its ends.
@@ -168,10 +172,29 @@ func (u *undoer) scanFlags(ctx context.Context) error {
 	if err != nil || len(flags) == 0 || !u.consul.coversFlags {
 		return err
 	}
-	_, _, err = u.log.Keys(ctx, u.query, "", true, u.source, func(t *undolog.Timeline) (bool, error) {
-		if f := flags[consulmount.Field(t.Key)]; f != nil {
+	return u.scanFlaggedKeys(ctx)
+}
+
+// scanFlaggedKeys finds the changed keys whose flags have changed too, in the whole keyspace.
+func (u *undoer) scanFlaggedKeys(ctx context.Context) error {
+	scan, all := u.consul.scan, u.query
+	scan.elsewhere = make(map[writeID]bool)
+	all.Prefix, all.Exact = "", false
+	_, _, err := u.log.Keys(ctx, all, "", true, u.source, func(t *undolog.Timeline) (bool, error) {
+		f := scan.flags[consulmount.Field(t.Key)]
+		switch {
+		case f == nil:
+		case !u.query.Exact && strings.HasPrefix(t.Key, u.query.Prefix):
 			s, changed := t.Peek()
 			f.keyChanged = changed && s.AtMs >= u.sinceMs
+		default:
+			t.Keeps = u.keeps
+			for s := range t.Writes() {
+				if s.AtMs < u.sinceMs {
+					break
+				}
+				scan.elsewhere[writeOf(&s)] = true
+			}
 		}
 		return true, nil
 	})
