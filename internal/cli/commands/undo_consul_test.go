@@ -673,3 +673,104 @@ func TestUndoOfConsulPrefixKeepsNativeKeys(t *testing.T) {
 		}
 	})
 }
+
+// One burst of the map would cover the flags of unrelated keys.
+func TestHistoryOffersNoUndoOfConsulFlags(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/web/a=1:1 app/db/x=1:2")
+		b.move(true)
+		since := b.now()
+		b.write("app/web/a")
+		nodetest.Settle(100 * time.Millisecond)
+		b.write("app/db/x=2:5")
+		r := b.run("history config --since " + since)
+		commands := regexp.MustCompile(`meshkv undo \S+`).FindAllString(r.stdout+r.stderr, -1)
+		if want := []string{"meshkv undo config/db/x", "meshkv undo config/web/a"}; !slices.Equal(commands, want) {
+			t.Errorf("history offers %q, want %q", commands, want)
+		}
+	})
+}
+
+func TestUndoOfFlagsMapKeepsFlagsOfUnselectedKeys(t *testing.T) {
+	for _, command := range []string{"undo config/~meshkv/consul-flags --exact --since ", "keyspace rollback config --prefix ~meshkv/ --to "} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				const after = "app/b=2:5 app/c=1:3 app/d=1:6"
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1 app/b=1:2 app/c=1:3")
+				b.move(true)
+				since := b.now()
+				b.write("app/a app/b=2:5 app/d=1:6")
+				b.run(command + since)
+				b.want(after)
+
+				since = b.now()
+				b.run("put config/c 1") // leaves the flags
+				b.run("del config/~meshkv/consul-flags")
+				b.run(command + since)
+				b.want(after)
+			})
+		})
+	}
+}
+
+// The removal of a strong keyspace deletes its fences, but its moved prefixes stay where they are.
+func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		const before, warning = "app/a=1:1 app/b=1:2", "has no record of that"
+		b := newConsulBed(t, bed, "host-1")
+		wantNoWarning := func(command string) {
+			t.Helper()
+			if r := b.run(command); strings.Contains(r.stderr, warning) {
+				t.Errorf("%s warns: %s", command, r.stderr)
+			}
+		}
+		b.write(before)
+		b.move(true)
+		saved := writeFile(t, b.run("export config").stdout)
+		wantNoWarning("export consul")
+		b.run("keyspace rm consul --yes")
+		b.run("keyspace create consul --mode strong")
+		since := b.now()
+		b.write("app/a app/b=2:5")
+		for _, command := range []string{
+			"undo consul/app/ --since " + since, "undo consul --since " + since, "keyspace rollback consul --prefix app/ --to " + since,
+			"history consul/app/ --since " + since, "export consul", "export consul/app/ --at " + since, "import consul/app/ --dry-run " + saved,
+		} {
+			b.run(command).expect(t, codeOK, warning, "repeat the command for config/,", "meshkv keyspace set config --consul-prefix app/")
+		}
+		wantNoWarning("undo consul/other/ --since " + since)
+		b.run("undo config/ --since " + since)
+		b.want(before)
+
+		b.move(true)
+		since = b.now()
+		b.write("app/a app/b=2:5")
+		wantNoWarning("undo consul/app/ --since " + since)
+		b.want(before)
+		b.move(false)
+		wantNoWarning("export consul")
+	})
+}
+
+// The sweeper removes the TTL of the empty map, in a step that the plan of the map sees without the deletes.
+func TestUndoDoesNotRestoreSweptTTLOfConsulFlags(t *testing.T) {
+	for _, command := range []string{"undo config --since ", "keyspace rollback config --to "} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1 app/b=1:2")
+				b.move(true)
+				since := b.now()
+				b.run("expire config/~meshkv/consul-flags 1m")
+				b.write("app/a app/b")
+				nodetest.Settle(10 * time.Second)
+				b.run(command + since)
+				b.run(command + since)
+				nodetest.Settle(2 * time.Minute)
+				b.want("app/a=1:1 app/b=1:2")
+			})
+		})
+	}
+}

@@ -53,6 +53,7 @@ func LookupMoves(ctx context.Context, c *bulk.Conn, keyspace, prefix string, sin
 	// One page holds the steps of many moves. A failure omits the notes.
 	page, _ := reply.Document[client.Past](c.Call(ctx, &client.Call{Op: client.OpChangesSince, Keyspace: keyspace, Key: program.FenceKey, Past: &client.PastOptions{Moment: since}}))
 	fences, _ := c.LocalFences(ctx, keyspace)
+	t.WarnOfUnfenced(ctx)
 	m.steps = make(map[int64][]client.PastChange)
 	for _, step := range page.Changes {
 		value := step.Old

@@ -125,6 +125,7 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
 	keys := c.Keys(ctx, revision)
 	var past client.Past
+	c.WarnOfUnfenced(ctx)
 	var fences bulk.Fences // they belong to this keyspace, not to its contents
 	if at == nil {
 		fences, err = c.Fences(ctx, revision)

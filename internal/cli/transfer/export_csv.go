@@ -37,6 +37,7 @@ func (t *Client) exportCSV(ctx context.Context, w io.Writer, c *bulk.Target, o E
 	if err != nil {
 		return err
 	}
+	c.WarnOfUnfenced(ctx)
 	fences, err := c.Fences(ctx, revision)
 	if err != nil {
 		return err

@@ -52,6 +52,7 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 			return err
 		}
 	}
+	c.WarnOfUnfenced(ctx)
 	if rules.fences, err = c.Fences(ctx, 0); err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ import (
 // followPrefix returns the keyspace that has the keys of o now, and changes o to name them there.
 // The mount is zero if that keyspace is c.
 func followPrefix(ctx context.Context, c *bulk.Target, o *UndoOptions) (_ *bulk.Target, mount consulmount.Mount, err error) {
+	c.WarnOfUnfenced(ctx)
 	fences, err := c.Fences(ctx, 0)
 	i := slices.IndexFunc(fences, func(f bulk.Fence) bool {
 		return f.Phase == consulmount.InEventual && strings.HasPrefix(o.Prefix, f.Prefix)

@@ -66,11 +66,13 @@ func (r *Registry) EndLinks(ctx context.Context, g Generation) error {
 	return nil
 }
 
-// ConsulMoves returns client.KeyspaceInfo.ConsulMoves for a strong keyspace.
+// ConsulMoves returns client.KeyspaceInfo.ConsulMoves for a strong keyspace. It prefers the keyspace
+// that serves a prefix now.
 func (r *Registry) ConsulMoves(strong string) map[string]string {
 	moves := make(map[string]string)
 	for _, l := range r.Links(strong) {
-		if l.Origin == strong && l.Prefix != "" {
+		serves := consulmount.Mount{State: l.State}.Routes()
+		if l.Origin == strong && l.Prefix != "" && (serves || moves[l.Prefix] == "") {
 			moves[l.Prefix] = l.Copy
 		}
 	}
