@@ -153,6 +153,8 @@ type KeyspaceInfo struct {
 	// ConsulMoves maps each prefix of Consul's keys that has ever moved out of a strong keyspace to an
 	// eventual keyspace that has served it. Only [Keyspace.Info] sets it.
 	ConsulMoves map[string]string `json:"consul_moves,omitempty" msgpack:",omitempty"`
+	// ConsulMounts is like ConsulMoves for the prefixes that an eventual keyspace serves now.
+	ConsulMounts map[string]string `json:"consul_mounts,omitempty" msgpack:",omitempty"`
 	// Conflicts counts the keys that have concurrent values; see [KeyspaceStatus.Conflicts].
 	Conflicts int `json:"conflicts,omitempty" msgpack:",omitempty"`
 	// SizeUnknown means that Keys, Cells and Bytes say nothing about this strong keyspace, because

@@ -2092,6 +2092,7 @@ components:
         invalid: {type: integer, format: int64}
         consul_prefix: {type: string}
         consul_moves: {type: object, additionalProperties: {type: string}}
+        consul_mounts: {type: object, additionalProperties: {type: string}}
         conflicts: {type: integer, format: int64}
         size_unknown: {type: boolean}
     KeyspaceJoined:

@@ -2,44 +2,51 @@ package bulk
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
-// unfencedTimeout limits the delay that WarnOfUnfenced adds to a command.
+// unfencedTimeout limits the delay that Unfenced adds to a command.
 const unfencedTimeout = 2 * time.Second
 
-// WarnOfUnfenced warns of each Consul prefix that overlaps t.Prefix, and that an eventual keyspace serves
-// although t has no fence for it. The removal of a strong keyspace leaves such prefixes, which no command
-// follows. A failure omits the warning.
-func (t *Target) WarnOfUnfenced(ctx context.Context) {
+// Unfenced returns the mounts of t that overlap t.Prefix and have no fence. The removal of a strong
+// keyspace leaves such mounts, which no command follows. It returns none if it cannot find out.
+func (t *Target) Unfenced(ctx context.Context) (mounts []consulmount.Mount) {
 	if t.Strong == nil {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, unfencedTimeout)
 	defer cancel()
-	fences, err := t.Conn.LocalFences(ctx, t.Name()) // unlike Info, this does not create the keyspace
-	if err != nil || t.HidesFences(ctx) {
-		return
-	}
 	info, err := t.Keyspace.Info(ctx)
-	if err != nil {
-		return
+	if err != nil || len(info.ConsulMounts) == 0 || t.HidesFences(ctx) {
+		return nil
 	}
-	for _, prefix := range slices.Sorted(maps.Keys(info.ConsulMoves)) {
-		if fences.Protect(prefix) || !consulmount.Overlaps(prefix, t.Prefix) {
-			continue
+	fences, err := t.Conn.LocalFences(ctx, t.Name()) // after Info, because a move sets its fence before its mount
+	if err != nil {
+		return nil
+	}
+	for _, prefix := range slices.Sorted(maps.Keys(info.ConsulMounts)) {
+		if !fences.Protect(prefix) && consulmount.Overlaps(prefix, t.Prefix) {
+			mounts = append(mounts, consulmount.Mount{Keyspace: info.ConsulMounts[prefix], Strong: t.Name(), Prefix: prefix})
 		}
-		name := info.ConsulMoves[prefix]
-		if eventual, err := client.NewKeyspace(t.Conn, name).Info(ctx); err == nil && eventual.ConsulPrefix == prefix {
-			t.Conn.Notef("warning: keyspace %s serves the Consul prefix %q, but keyspace %s has no record of that, as after its removal, so this misses Consul's keys; "+
-				"repeat the command for %s, and restore the record with: %s", name, prefix, t.Name(),
-				display.ShellQuote(name+"/"+t.Prefix[min(len(prefix), len(t.Prefix)):]), consulmount.MoveCommand(name, t.Name(), display.ShellQuote(prefix)))
-		}
+	}
+	return mounts
+}
+
+// DescribeUnfenced says what is wrong with a result of [Target.Unfenced], and how to repair it.
+func DescribeUnfenced(m consulmount.Mount) string {
+	return fmt.Sprintf("keyspace %s has the keys under the Consul prefix %q and their history, but keyspace %s has no record of that, as after its removal; to restore the record, run: %s",
+		m.Keyspace, m.Prefix, m.Strong, consulmount.MoveCommand(m.Keyspace, m.Strong, display.ShellQuote(m.Prefix)))
+}
+
+// WarnOfUnfenced tells the user that a command misses the keys of the mounts that [Target.Unfenced] returns.
+func (t *Target) WarnOfUnfenced(ctx context.Context) {
+	for _, m := range t.Unfenced(ctx) {
+		t.Conn.Notef("warning: this misses some of Consul's keys: %s", DescribeUnfenced(m))
 	}
 }

@@ -732,14 +732,17 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 		wantNoWarning("export consul")
 		b.run("keyspace rm consul --yes")
 		b.run("keyspace create consul --mode strong")
+		nodetest.Settle(10 * time.Second) // until the new keyspace has a history
 		since := b.now()
 		b.write("app/a app/b=2:5")
 		for _, command := range []string{
 			"undo consul/app/ --since " + since, "undo consul --since " + since, "keyspace rollback consul --prefix app/ --to " + since,
-			"history consul/app/ --since " + since, "export consul", "export consul/app/ --at " + since, "import consul/app/ --dry-run " + saved,
+			"history consul/app/ --since " + since, "export consul", "export consul/app/ --at " + since,
 		} {
-			b.run(command).expect(t, codeOK, warning, "repeat the command for config/,", "meshkv keyspace set config --consul-prefix app/")
+			b.run(command).expect(t, codeOK, warning, "meshkv keyspace set config --consul-prefix app/")
 		}
+		bed.meshkv("import", "consul/app/", saved, "--addr", b.api).expect(t, codeConflict, "nothing was changed", warning)
+		wantNoWarning("export --all")
 		wantNoWarning("undo consul/other/ --since " + since)
 		b.run("undo config/ --since " + since)
 		b.want(before)
@@ -749,7 +752,13 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 		b.write("app/a app/b=2:5")
 		wantNoWarning("undo consul/app/ --since " + since)
 		b.want(before)
+		b.write("app/b=2:5")
+		b.run("import consul/app/ " + saved)
+		b.want(before)
+
 		b.move(false)
+		b.run("keyspace thaw config")
+		b.run("keyspace set config --consul-prefix app/ --consul-keyspace other")
 		wantNoWarning("export consul")
 	})
 }

@@ -33,6 +33,7 @@ type ExportOptions struct {
 // Export writes all keys of a keyspace to w, and a summary to t.Messages.
 func (t *Client) Export(ctx context.Context, w io.Writer, keyspace string, o ExportOptions) error {
 	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error {
+		c.WarnOfUnfenced(ctx)
 		return t.export(ctx, w, c, exportHeader{Partial: o.Partial}, o.At)
 	})
 }
@@ -125,7 +126,6 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
 	keys := c.Keys(ctx, revision)
 	var past client.Past
-	c.WarnOfUnfenced(ctx)
 	var fences bulk.Fences // they belong to this keyspace, not to its contents
 	if at == nil {
 		fences, err = c.Fences(ctx, revision)

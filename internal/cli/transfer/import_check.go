@@ -29,6 +29,7 @@ type importRules struct {
 	settings client.KeyspaceSettings // zero for a strong keyspace
 	schema   *keyspace.Schema        // nil if values are not validated
 	fences   bulk.Fences
+	unfenced []consulmount.Mount
 	// mounted holds the rules of the eventual keyspaces that have taken keys of the input, by prefix.
 	mounted map[string]*importRules
 }
@@ -52,10 +53,10 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 			return err
 		}
 	}
-	c.WarnOfUnfenced(ctx)
 	if rules.fences, err = c.Fences(ctx, 0); err != nil {
 		return err
 	}
+	rules.unfenced = c.Unfenced(ctx)
 	if !strong && !c.Absent {
 		if err := rules.readSettings(ctx, c.Conn); failed(err) {
 			return err
@@ -113,7 +114,10 @@ func (r *importRules) check(line int, p *bulk.KeyChange) error {
 		return &usererr.Error{Text: linePrefix(line) + fmt.Sprintf("key %.60q: ", p.Key) + fmt.Sprintf(format, args...), Cause: cause}
 	}
 	size := display.Thousands(len(p.Value))
+	hidden := slices.IndexFunc(r.unfenced, func(m consulmount.Mount) bool { return strings.HasPrefix(p.Key, m.Prefix) })
 	switch {
+	case hidden >= 0:
+		return reject(client.ErrConflict, "Consul's clients would not see it: %s", bulk.DescribeUnfenced(r.unfenced[hidden]))
 	case r.fences.Protect(p.Key):
 		return reject(client.ErrFrozen, "its Consul prefix is moving or has moved to an eventual keyspace; finish the move with 'meshkv keyspace set --consul-prefix', and import only plain values")
 	case r.strong && p.Verb != client.VerbPut && p.Verb != client.VerbDelete:

@@ -53,7 +53,7 @@ func (t *target) Call(ctx context.Context, c *client.Call) (reply client.Reply, 
 		if info, ok := reply.Document.(client.KeyspaceInfo); ok { // fill in the members, which a single replica does not know
 			if p.strong {
 				info.Members, info.Settings = cfg.Strong.Servers(t.name), cfg.StrongSettings(t.name)
-				info.ConsulMoves = cfg.ConsulMoves(t.name)
+				info.ConsulMoves, info.ConsulMounts = cfg.ConsulMoves(t.name)
 			} else {
 				info.Members, info.ConsulPrefix = cfg.Replicas.MemberNames(t.name), cfg.Replicas.ConsulPrefix(t.name)
 			}

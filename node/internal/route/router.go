@@ -51,8 +51,8 @@ type Config struct {
 	Strong *strongspace.Manager
 	// StrongSettings returns the settings of a strong keyspace.
 	StrongSettings func(name string) client.KeyspaceSettings
-	// ConsulMoves returns client.KeyspaceInfo.ConsulMoves for a strong keyspace.
-	ConsulMoves func(name string) map[string]string
+	// ConsulMoves returns client.KeyspaceInfo.ConsulMoves and ConsulMounts for a strong keyspace.
+	ConsulMoves func(name string) (moves, mounts map[string]string)
 	// Mirrors has the local read-only replicas of strong keyspaces.
 	Mirrors *readreplica.Mirrors
 	// Ordered has the local ordered replicas of strong keyspaces.

@@ -66,20 +66,25 @@ func (r *Registry) EndLinks(ctx context.Context, g Generation) error {
 	return nil
 }
 
-// ConsulMoves returns client.KeyspaceInfo.ConsulMoves for a strong keyspace. It prefers the keyspace
-// that serves a prefix now.
-func (r *Registry) ConsulMoves(strong string) map[string]string {
-	moves := make(map[string]string)
+// ConsulMoves returns client.KeyspaceInfo.ConsulMoves and ConsulMounts for a strong keyspace.
+func (r *Registry) ConsulMoves(strong string) (moves, mounts map[string]string) {
+	add := func(m map[string]string, l Link) map[string]string {
+		if m == nil {
+			m = make(map[string]string)
+		}
+		m[l.Prefix] = l.Copy
+		return m
+	}
 	for _, l := range r.Links(strong) {
-		serves := consulmount.Mount{State: l.State}.Routes()
-		if l.Origin == strong && l.Prefix != "" && (serves || moves[l.Prefix] == "") {
-			moves[l.Prefix] = l.Copy
+		if l.Origin != strong || l.Prefix == "" {
+			continue
+		}
+		moves = add(moves, l)
+		if (consulmount.Mount{State: l.State}).Routes() {
+			mounts = add(mounts, l)
 		}
 	}
-	if len(moves) == 0 {
-		return nil
-	}
-	return moves
+	return moves, mounts
 }
 
 // Links returns the links that involve a keyspace, including those of the mounts. It skips
