@@ -154,6 +154,7 @@ type KeyspaceInfo struct {
 	// eventual keyspace that has served it. Only [Keyspace.Info] sets it.
 	ConsulMoves map[string]string `json:"consul_moves,omitempty" msgpack:",omitempty"`
 	// ConsulMounts is like ConsulMoves for the prefixes that an eventual keyspace serves now.
+	// Nodes before version 0.6 omit it.
 	ConsulMounts map[string]string `json:"consul_mounts,omitempty" msgpack:",omitempty"`
 	// Conflicts counts the keys that have concurrent values; see [KeyspaceStatus.Conflicts].
 	Conflicts int `json:"conflicts,omitempty" msgpack:",omitempty"`

@@ -122,8 +122,15 @@ func (r *Route) mount(ctx context.Context, m describe.Mount, selected, dryRun bo
 		return fenced, err
 	}
 	// A move would delete the strong keys, or mix them with older ones.
-	if occupied, err := hasKeys(ctx, t, m.Prefix); err != nil || occupied {
+	switch occupied, err := hasKeys(ctx, t, m.Prefix); {
+	case err != nil:
 		return fenced, err
+	case occupied && slices.ContainsFunc(t.Unfenced(ctx), func(u consulmount.Mount) bool { return isAt(u)(m) }):
+		t.Conn.Notef("warning: %s", bulk.DescribeUnfenced(consulmount.Mount{Keyspace: m.Keyspace, Strong: m.Strong, Prefix: m.Prefix}))
+		r.omitted = append(r.omitted, m.Prefix)
+		return true, nil
+	case occupied:
+		return fenced, nil
 	}
 	if served != m.Prefix {
 		if occupied, err := hasKeys(ctx, eventual, ""); err != nil || !selected || occupied && !fenced {

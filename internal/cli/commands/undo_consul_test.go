@@ -763,6 +763,25 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 	})
 }
 
+func TestImportWritesNoKeysUnderUnfencedPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1 other=1:0")
+		b.move(true)
+		before := writeFile(t, b.run("export --all").stdout)
+		b.run("keyspace rm consul --yes")
+		b.run("put consul/app/native 1")
+		after := writeFile(t, b.run("export --all").stdout)
+		b.write("app/a=2:5")
+		b.run("import --all " + after) // it has the native key, which is equal
+		b.write("app/a=2:5")
+		b.run("import --all "+before).expect(t, codeOK, "has no record of that")
+		b.run("get consul/other").expect(t, codeOK, "1")
+		bed.meshkv("get", "consul/app/a", "--addr", b.api).expect(t, codeNotFound)
+		b.run("get config/a").expect(t, codeOK, "1")
+	})
+}
+
 // The sweeper removes the TTL of the empty map, in a step that the plan of the map sees without the deletes.
 func TestUndoDoesNotRestoreSweptTTLOfConsulFlags(t *testing.T) {
 	for _, command := range []string{"undo config --since ", "keyspace rollback config --to "} {

@@ -29,7 +29,6 @@ type importRules struct {
 	settings client.KeyspaceSettings // zero for a strong keyspace
 	schema   *keyspace.Schema        // nil if values are not validated
 	fences   bulk.Fences
-	unfenced []consulmount.Mount
 	// mounted holds the rules of the eventual keyspaces that have taken keys of the input, by prefix.
 	mounted map[string]*importRules
 }
@@ -56,7 +55,6 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 	if rules.fences, err = c.Fences(ctx, 0); err != nil {
 		return err
 	}
-	rules.unfenced = c.Unfenced(ctx)
 	if !strong && !c.Absent {
 		if err := rules.readSettings(ctx, c.Conn); failed(err) {
 			return err
@@ -68,12 +66,27 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 		err = rules.checkChangedKeys(ctx, c, f)
 	}
 	if err == nil && c.Strong != nil {
-		err = cmp.Or(checkQuota(ctx, c, f), checkStrongFeatures(ctx, c, f))
+		err = cmp.Or(checkUnfenced(ctx, c, f), checkQuota(ctx, c, f), checkStrongFeatures(ctx, c, f))
 	}
 	if err != nil {
 		return fmt.Errorf("import: nothing was changed: %w", err)
 	}
 	return nil
+}
+
+// checkUnfenced rejects the first key that the import would write under a mount without a fence.
+func checkUnfenced(ctx context.Context, c *bulk.Target, f *section) (rejected error) {
+	mounts := c.Unfenced(ctx)
+	if len(mounts) == 0 {
+		return nil
+	}
+	err := eachChangedKey(ctx, c, f, false, func(_, want *bulk.KeyState) {
+		i := slices.IndexFunc(mounts, func(m consulmount.Mount) bool { return strings.HasPrefix(want.Key, m.Prefix) })
+		if i >= 0 && len(want.Changes) > 0 && rejected == nil {
+			rejected = &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("key %.60q: Consul's clients would not see it: %s", want.Key, bulk.DescribeUnfenced(mounts[i]))}
+		}
+	})
+	return cmp.Or(err, rejected)
 }
 
 func (r *importRules) readSettings(ctx context.Context, c *bulk.Conn) (err error) {
@@ -114,10 +127,7 @@ func (r *importRules) check(line int, p *bulk.KeyChange) error {
 		return &usererr.Error{Text: linePrefix(line) + fmt.Sprintf("key %.60q: ", p.Key) + fmt.Sprintf(format, args...), Cause: cause}
 	}
 	size := display.Thousands(len(p.Value))
-	hidden := slices.IndexFunc(r.unfenced, func(m consulmount.Mount) bool { return strings.HasPrefix(p.Key, m.Prefix) })
 	switch {
-	case hidden >= 0:
-		return reject(client.ErrConflict, "Consul's clients would not see it: %s", bulk.DescribeUnfenced(r.unfenced[hidden]))
 	case r.fences.Protect(p.Key):
 		return reject(client.ErrFrozen, "its Consul prefix is moving or has moved to an eventual keyspace; finish the move with 'meshkv keyspace set --consul-prefix', and import only plain values")
 	case r.strong && p.Verb != client.VerbPut && p.Verb != client.VerbDelete:
