@@ -291,21 +291,30 @@ func TestUndoRestoresMapOfConsulFlags(t *testing.T) {
 	}
 }
 
+// After the pause, the sweeper has removed the TTL of the empty map.
 func TestUndoRemovesTTLOfEmptyMapOfConsulFlags(t *testing.T) {
 	for _, command := range []string{"undo config --since ", "keyspace rollback config --to "} {
-		t.Run(command, func(t *testing.T) {
-			runTestbed(t, func(t *testing.T, bed *testbed) {
-				b := newConsulBed(t, bed, "host-1")
-				b.write("app/a=1:1 app/é=1:2")
-				b.move(true)
-				since := b.now()
-				b.run("expire config/~meshkv/consul-flags 1m")
-				b.write("app/a app/é")
-				b.run(command + since)
-				nodetest.Settle(2 * time.Minute)
-				b.want("app/a=1:1 app/é=1:2")
+		for _, c := range []struct {
+			pause time.Duration
+			runs  int
+		}{{0, 1}, {0, 2}, {10 * time.Second, 2}} {
+			t.Run(fmt.Sprintf("%s%+v", command, c), func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					b := newConsulBed(t, bed, "host-1")
+					b.write("app/a=1:1 app/é=1:2")
+					b.move(true)
+					since := b.now()
+					b.run("expire config/~meshkv/consul-flags 1m")
+					b.write("app/a app/é")
+					nodetest.Settle(c.pause)
+					for range c.runs {
+						b.run(command + since)
+					}
+					nodetest.Settle(2 * time.Minute)
+					b.want("app/a=1:1 app/é=1:2")
+				})
 			})
-		})
+		}
 	}
 }
 
@@ -780,25 +789,4 @@ func TestImportWritesNoKeysUnderUnfencedPrefix(t *testing.T) {
 		bed.meshkv("get", "consul/app/a", "--addr", b.api).expect(t, codeNotFound)
 		b.run("get config/a").expect(t, codeOK, "1")
 	})
-}
-
-// The sweeper removes the TTL of the empty map, in a step that the plan of the map sees without the deletes.
-func TestUndoDoesNotRestoreSweptTTLOfConsulFlags(t *testing.T) {
-	for _, command := range []string{"undo config --since ", "keyspace rollback config --to "} {
-		t.Run(command, func(t *testing.T) {
-			runTestbed(t, func(t *testing.T, bed *testbed) {
-				b := newConsulBed(t, bed, "host-1")
-				b.write("app/a=1:1 app/b=1:2")
-				b.move(true)
-				since := b.now()
-				b.run("expire config/~meshkv/consul-flags 1m")
-				b.write("app/a app/b")
-				nodetest.Settle(10 * time.Second)
-				b.run(command + since)
-				b.run(command + since)
-				nodetest.Settle(2 * time.Minute)
-				b.want("app/a=1:1 app/b=1:2")
-			})
-		})
-	}
 }
