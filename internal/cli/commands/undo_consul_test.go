@@ -750,7 +750,8 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 		} {
 			b.run(command).expect(t, codeOK, warning, "meshkv keyspace set config --consul-prefix app/")
 		}
-		bed.meshkv("import", "consul/app/", saved, "--addr", b.api).expect(t, codeConflict, "nothing was changed", warning)
+		b.run("import consul/app/ "+saved).expect(t, codeOK, "2 put", "will not see", warning)
+		b.run("del --prefix consul/app/ --yes")
 		wantNoWarning("export --all")
 		wantNoWarning("undo consul/other/ --since " + since)
 		b.run("undo config/ --since " + since)
@@ -772,7 +773,7 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 	})
 }
 
-func TestImportWritesNoKeysUnderUnfencedPrefix(t *testing.T) {
+func TestImportKeepsSavedMountWithoutFence(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		b := newConsulBed(t, bed, "host-1")
 		b.write("app/a=1:1 other=1:0")

@@ -66,27 +66,15 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 		err = rules.checkChangedKeys(ctx, c, f)
 	}
 	if err == nil && c.Strong != nil {
-		err = cmp.Or(checkUnfenced(ctx, c, f), checkQuota(ctx, c, f), checkStrongFeatures(ctx, c, f))
+		err = cmp.Or(checkQuota(ctx, c, f), checkStrongFeatures(ctx, c, f))
 	}
 	if err != nil {
 		return fmt.Errorf("import: nothing was changed: %w", err)
 	}
-	return nil
-}
-
-// checkUnfenced rejects the first key that the import would write under a mount without a fence.
-func checkUnfenced(ctx context.Context, c *bulk.Target, f *section) (rejected error) {
-	mounts := c.Unfenced(ctx)
-	if len(mounts) == 0 {
-		return nil
+	for _, m := range c.Unfenced(ctx) {
+		c.Conn.Notef("warning: Consul's clients will not see any keys that this writes under %q, and you may have to delete those before the following repair: %s", m.Prefix, bulk.DescribeUnfenced(m))
 	}
-	err := eachChangedKey(ctx, c, f, false, func(_, want *bulk.KeyState) {
-		i := slices.IndexFunc(mounts, func(m consulmount.Mount) bool { return strings.HasPrefix(want.Key, m.Prefix) })
-		if i >= 0 && len(want.Changes) > 0 && rejected == nil {
-			rejected = &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("key %.60q: Consul's clients would not see it: %s", want.Key, bulk.DescribeUnfenced(mounts[i]))}
-		}
-	})
-	return cmp.Or(err, rejected)
+	return nil
 }
 
 func (r *importRules) readSettings(ctx context.Context, c *bulk.Conn) (err error) {
