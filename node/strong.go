@@ -147,7 +147,10 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 			return setting.Errorf("%w: this server has no cluster to join and was not configured to bootstrap one: "+
 				"set %s to %s for a single server, or set %s to an existing cluster", client.ErrNoQuorum, setting.BootstrapServers, n.cfg.Name, setting.Join)
 		}
-		return n.admin.Create(ctx, spec)
+		if err := n.admin.Create(ctx, spec); err != nil {
+			return err
+		}
+		return n.refence(ctx, spec.Name)
 	}
 	return fmt.Errorf("%w: invalid keyspace mode %q: use eventual or strong", client.ErrBadRequest, spec.Mode)
 }
@@ -237,7 +240,7 @@ func (n *Node) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clien
 	for {
 		r, err := n.StrongCall(ctx, spec.Name, &client.StrongCall{Kind: client.CallStatus})
 		if err == nil && r.Revision > floor {
-			return floor, nil
+			return floor, n.refence(ctx, spec.Name)
 		}
 		if wait.Sleep(ctx, floorPollInterval) != nil {
 			return floor, fmt.Errorf("%w: keyspace %s is not ready for the restore, because it has not started its new epoch yet (raised its revisions above those of the old cluster): %w", client.ErrTimeout, spec.Name, errors.Join(err, context.Cause(ctx)))

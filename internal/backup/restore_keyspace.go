@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/provenance"
 )
 
@@ -56,13 +58,27 @@ func (k *keyspaceRestore) state(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("%w: the keyspace is %s here, but %s in the backup; restore it under an unused name, remove the existing keyspace, or exclude it with %s",
 			client.ErrConflict, mode, k.part.Keyspace.Mode, k.opts.Names.Keyspaces)
 	}
-	for _, err := range k.target.Keyspace.List(ctx, "", &client.ListOptions{Limit: 1, KeysOnly: true}) {
+	for e, err := range k.target.Keyspace.List(ctx, "", &client.ListOptions{KeysOnly: true}) {
 		if err != nil {
 			return "", err
 		}
-		return StateOccupied, nil
+		if ignored, err := k.ignores(ctx, e.Key); !ignored {
+			return StateOccupied, err
+		}
 	}
 	return StateEmpty, nil
+}
+
+// ignores reports whether the keyspace counts as empty despite a key. Even a new keyspace may have
+// fences. One that the backup lacks still requires RestoreOptions.Wins, because the restore would
+// write the keys under its prefix.
+func (k *keyspaceRestore) ignores(ctx context.Context, key string) (bool, error) {
+	prefix, named := strings.CutPrefix(key, program.FenceKey)
+	if !named || k.opts.Wins == "" && !k.source.HadMoved(prefix) {
+		return false, nil
+	}
+	fences, err := k.target.Fences(ctx, 0)
+	return fences.IsFence(key), err
 }
 
 // skipped reports whether the restore leaves the keyspace as it is.
@@ -132,7 +148,11 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {
-		err = route.Follow(ctx, &m, true)
+		follow := consulroute.FollowOptions{Override: true}
+		if k.opts.Wins == "" || k.opts.Wins == WinsPresent { // the eventual keyspace may have keys, even if t is new
+			follow.IfOccupied = "to overwrite them, restore again with " + k.opts.Names.WinsBackup
+		}
+		err = route.Follow(ctx, &m, follow)
 	}
 	switch {
 	case err != nil || summary == nil:

@@ -7,6 +7,7 @@
 package consulroute
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,11 @@ type Saved struct {
 // moved returns the prefixes that had left a strong keyspace.
 func (s *Saved) moved() []describe.Mount {
 	return slices.DeleteFunc(slices.Clone(s.Consul), func(m describe.Mount) bool { return m.Strong != s.Name })
+}
+
+// HadMoved reports whether the prefix had left a strong keyspace.
+func (s *Saved) HadMoved(prefix string) bool {
+	return slices.ContainsFunc(s.moved(), func(m describe.Mount) bool { return m.Prefix == prefix })
 }
 
 // A File lists the keyspaces of a backup or an export.
@@ -132,15 +138,26 @@ func (r *Route) Run(ctx context.Context, m *bulk.Merger, have Keys) error {
 // Partial reports whether Run leaves out keys without counting them.
 func (r *Route) Partial() bool { return len(r.omitted)+len(r.stale) > 0 }
 
+// FollowOptions configure [Route.Follow].
+type FollowOptions struct {
+	// Override means that no setting stops the writes.
+	Override bool
+	// IfOccupied, if not empty, skips an eventual keyspace that has keys, and is the warning's advice.
+	IfOccupied string
+}
+
+// errOccupied means that follow has obeyed FollowOptions.IfOccupied.
+var errOccupied = errors.New("the keyspace has keys")
+
 // Follow writes the keys whose prefix has moved out of the keyspace since they were saved. It uses
-// the options of m, and adds to its counts. If override is true, no setting stops the writes.
-func (r *Route) Follow(ctx context.Context, m *bulk.Merger, override bool) error {
+// the options of m, and adds to its counts.
+func (r *Route) Follow(ctx context.Context, m *bulk.Merger, o FollowOptions) error {
 	if len(r.fences) == 0 {
 		return nil
 	}
 	skips := r.target.SkipList(m.DryRun)
 	defer skips.Close()
-	hasKeys := make(map[string]bool)
+	counts := make(map[string]int) // of the keys to write, by prefix
 	for k, err := range r.want {
 		if err != nil {
 			return err
@@ -155,17 +172,21 @@ func (r *Route) Follow(ctx context.Context, m *bulk.Merger, override bool) error
 			m.Left++
 			skips.Add(k.Key, unfit)
 		default:
-			hasKeys[r.fences[i].Prefix] = true
+			counts[r.fences[i].Prefix]++
 		}
 	}
 	for _, mount := range r.followed {
-		if !hasKeys[mount.Prefix] && !m.Exact {
+		count := counts[mount.Prefix]
+		if count == 0 && !m.Exact {
 			continue
 		}
-		err := r.follow(ctx, m, mount, override)
-		if errors.Is(err, client.ErrDenied) && !hasKeys[mount.Prefix] {
+		switch err := r.follow(ctx, m, mount, o); {
+		case errors.Is(err, errOccupied):
+			m.Left += count
+			r.target.Conn.Notef("warning: %s: skipped the keys under %q, because keyspace %s serves that Consul prefix now, and has keys; %s", mount.Strong, mount.Prefix, mount.Keyspace, o.IfOccupied)
+		case errors.Is(err, client.ErrDenied) && count == 0:
 			r.target.Conn.Notef("%s: deleted no key under %q, because those are in keyspace %s: %v", mount.Strong, mount.Prefix, mount.Keyspace, err)
-		} else if err != nil {
+		case err != nil:
 			return fmt.Errorf("write the keys under %q to keyspace %s: %w", mount.Prefix, mount.Keyspace, err)
 		}
 	}
@@ -174,7 +195,7 @@ func (r *Route) Follow(ctx context.Context, m *bulk.Merger, override bool) error
 
 // follow merges the keys of one mount into its eventual keyspace. That keyspace may have had keys of
 // its own before the move, so follow deletes only under a prefix that the command names.
-func (r *Route) follow(ctx context.Context, m *bulk.Merger, mount consulmount.Mount, override bool) error {
+func (r *Route) follow(ctx context.Context, m *bulk.Merger, mount consulmount.Mount, o FollowOptions) error {
 	inner, named := strings.CutPrefix(r.target.Prefix, mount.Prefix)
 	if !named {
 		inner = ""
@@ -186,10 +207,15 @@ func (r *Route) follow(ctx context.Context, m *bulk.Merger, mount consulmount.Mo
 	if _, err := servedPrefix(ctx, t); err != nil {
 		return err
 	}
+	if o.IfOccupied != "" {
+		if occupied, err := hasKeys(ctx, t, ""); err != nil || occupied {
+			return cmp.Or(err, errOccupied)
+		}
+	}
 	t.Conn.Notef("%s: the keys under %q go to keyspace %s, which serves that Consul prefix now", mount.Strong, mount.Prefix, mount.Keyspace)
 	skips := t.SkipList(m.DryRun)
 	defer skips.Close()
-	follower := bulk.Merger{Target: t, Exact: m.Exact, OnlyMissing: m.OnlyMissing, Override: override && t.HasSettings(), DryRun: m.DryRun}
+	follower := bulk.Merger{Target: t, Exact: m.Exact, OnlyMissing: m.OnlyMissing, Override: o.Override && t.HasSettings(), DryRun: m.DryRun}
 	follower.Skip = func(have, want bulk.KeyState, _ []client.Change) bool {
 		keep := len(want.Changes) == 0 && (!named || !isConsulKey(&have))
 		if keep && isConsulKey(&have) {

@@ -19,6 +19,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	strongprogram "github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
 // A consulBed is an agent with a Consul endpoint. Its prefix app/ moves to the keyspace config.
@@ -412,5 +413,79 @@ func TestRestoreOfRemovedKeyspaceLeavesServedPrefix(t *testing.T) {
 		admin.run("keyspace rm consul --yes")
 		admin.now()
 		admin.run("keyspace restore consul").expect(t, codeOK, "stay as they are in the eventual keyspace config")
+	})
+}
+
+// A strong keyspace gets the fences of its mounts, whichever command creates it again.
+func TestFileRepairsFollowPrefixAfterRemoval(t *testing.T) {
+	const kept, merged = "app/b=new:7", "app/a=old:2 app/b=old:3"
+	for _, c := range []struct {
+		command string
+		moved   bool // when the files were written
+		want    string
+		note    string
+	}{
+		{"keyspace restore consul", true, kept, "stay as they are"},
+		{"restore BACKUP --keyspaces consul", true, kept, "stay as they are"},
+		{"restore BACKUP --wins present", true, kept, ""},
+		{"restore BACKUP --wins present", false, kept, "2 left unchanged"},
+		{"restore BACKUP --wins missing", false, "app/a=old:2 app/b=new:7", ""},
+		{"restore BACKUP --wins backup", false, merged, ""},
+		{"import --all EXPORT", false, merged, ""},
+		{"import --all EXPORT", true, merged, ""},
+	} {
+		for _, endpoint := range []bool{true, false} { // an endpoint creates its keyspace at the first use
+			t.Run(fmt.Sprintf("%s moved=%t endpoint=%t", c.command, c.moved, endpoint), func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					server, b := newServerAndConsulBed(t, bed)
+					backup := filepath.Join(t.TempDir(), "backup")
+					b.write("app/a=old:2 app/b=old:3 other=old:6")
+					if c.moved {
+						b.move(true)
+					}
+					b.run("backup " + backup)
+					export := writeFile(t, b.run("export --all").stdout)
+					b.move(true)
+					b.write("app/a app/b=new:7")
+					b.run("keyspace rm consul --yes")
+					b.now()
+					bed.meshkv("keyspace", "info", "consul", "--addr", server.api).expect(t, codeNotFound)
+					if endpoint {
+						server = b
+					}
+					server.run(strings.NewReplacer("BACKUP", backup, "EXPORT", export).Replace(c.command)).expect(t, codeOK, c.note)
+					b.now()
+					b.want(c.want + " other=old:6")
+					bed.meshkv("get", "consul/app/a", "--addr", b.api).expect(t, codeNotFound)
+				})
+			})
+		}
+	}
+}
+
+// newServerAndConsulBed starts a server without an endpoint, and an agent with one.
+func newServerAndConsulBed(t *testing.T, bed *testbed) (server, agent *consulBed) {
+	s := bed.newAgent("host-1").withFlags("--server", "--bootstrap-servers", "host-1")
+	s.start()
+	agent = bed.newAgent("host-2", s.bind).startWithConsul()
+	nodetest.Settle(time.Minute) // an endpoint also uses its keyspace shortly after it has started
+	return &consulBed{testbed: bed, t: t, api: s.http}, agent
+}
+
+// The keyspace has no keys, but Consul's clients see some.
+func TestRestoreWithoutPolicyKeepsServedPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server, b := newServerAndConsulBed(t, bed)
+		backup := filepath.Join(t.TempDir(), "backup")
+		b.write("app/a=old:2 app/b=old:3")
+		b.run("backup " + backup)
+		b.move(true)
+		b.write("app/a app/b=new:7")
+		bed.meshkv("restore", backup, "--addr", b.api).expect(t, codeConflict, "already keys in consul")
+		b.run("keyspace rm consul --yes")
+		b.now()
+		server.run("restore "+backup).expect(t, codeOK, "created", `skipped the keys under "app/"`, "--wins backup")
+		b.now()
+		b.want("app/b=new:7")
 	})
 }

@@ -8,6 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	strongprogram "github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -724,7 +727,44 @@ func TestUndoOfFlagsMapKeepsFlagsOfUnselectedKeys(t *testing.T) {
 	}
 }
 
-// The removal of a strong keyspace deletes its fences, but its moved prefixes stay where they are.
+// dropFence leaves the mount of app/ without a fence, as version 0.5 does when it recreates the keyspace.
+func (b *consulBed) dropFence() {
+	b.t.Helper()
+	const key = strongprogram.FenceKey + "app/"
+	steps := []strongprogram.Step{{Op: strongprogram.OpSet, Key: key, LockIndex: strongprogram.FenceMark}, {Op: strongprogram.OpDelete, Key: key}}
+	conn := bulk.Conn{Caller: b.dial(b.api, "")}
+	if _, err := conn.StrongCall(b.t.Context(), "consul", &client.StrongCall{Kind: client.CallProgram, Program: &strongprogram.Program{Steps: steps}}); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+func TestUndoFollowsPrefixAfterRemoval(t *testing.T) {
+	for _, recreate := range []string{"keyspace create consul --mode strong", "put consul/other 1"} {
+		for _, command := range []string{"undo consul/app/ --since ", "keyspace rollback consul --prefix app/ --to "} {
+			t.Run(recreate+" "+command, func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					const before = "app/a=1:1 app/b=1:2"
+					b := newConsulBed(t, bed, "host-1")
+					b.write(before)
+					b.move(true)
+					since := b.now()
+					b.write("app/a")
+					b.run("keyspace rm consul --yes")
+					b.run(recreate)
+					b.write("app/b=2:5 other")
+					bed.meshkv("put", "consul/app/native", "1", "--addr", b.api).expect(t, codeConflict, "has moved")
+					if r := b.run(command + since); strings.Contains(r.stderr, "warning") {
+						t.Errorf("unexpected warning: %s", r.stderr)
+					}
+					b.want(before)
+					b.move(false)
+					b.want(before)
+				})
+			})
+		}
+	}
+}
+
 func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		const before, warning = "app/a=1:1 app/b=1:2", "has no record of that"
@@ -739,9 +779,7 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 		b.move(true)
 		saved := writeFile(t, b.run("export config").stdout)
 		wantNoWarning("export consul")
-		b.run("keyspace rm consul --yes")
-		b.run("keyspace create consul --mode strong")
-		nodetest.Settle(10 * time.Second) // until the new keyspace has a history
+		b.dropFence()
 		since := b.now()
 		b.write("app/a app/b=2:5")
 		for _, command := range []string{
@@ -779,7 +817,8 @@ func TestImportKeepsSavedMountWithoutFence(t *testing.T) {
 		b.write("app/a=1:1 other=1:0")
 		b.move(true)
 		before := writeFile(t, b.run("export --all").stdout)
-		b.run("keyspace rm consul --yes")
+		b.dropFence()
+		b.run("del consul/other")
 		b.run("put consul/app/native 1")
 		after := writeFile(t, b.run("export --all").stdout)
 		b.write("app/a=2:5")

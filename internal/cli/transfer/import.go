@@ -93,7 +93,7 @@ func mergeWithinLimits(ctx context.Context, route *consulroute.Route, m *bulk.Me
 	if err := route.Run(ctx, m, m.Keys(ctx, 0)); err != nil {
 		return err
 	}
-	return route.Follow(ctx, m, false)
+	return route.Follow(ctx, m, consulroute.FollowOptions{})
 }
 
 // Import loads the keys of a file, or the files of a directory, into a keyspace. It does

@@ -359,3 +359,56 @@ func TestPutCreatesNoFence(t *testing.T) {
 		s1.mustMove("")
 	})
 }
+
+// recreate creates the strong keyspace, which may exist.
+func (a *agent) recreate() {
+	a.t.Helper()
+	wantError(a.t, a.Node.CreateKeyspace(a.t.Context(), client.KeyspaceSpec{Name: DefaultKeyspace, Mode: client.StrongMode}), nil, "")
+}
+
+func TestMoveBackSurvivesRemoval(t *testing.T) {
+	for _, prefix := range []string{"app/", ""} {
+		t.Run("then "+prefix, func(t *testing.T) {
+			onThreeAgents(t, func(t *testing.T, c *nodetest.Cluster, s1, a1, a2 *agent) {
+				a1.expect("PUT kv/app/a 1", "200 true")
+				s1.mustMove("app/")
+				c.Net.SetDelay(testnet.Route{}, 10*time.Millisecond)
+				s1.interruptMove("", []*agent{s1}, func(a *agent) bool {
+					settings, _ := a.Node.Settings(t.Context(), "config")
+					return settings.Frozen
+				})
+				wantError(t, s1.Node.RemoveKeyspace(t.Context(), DefaultKeyspace), nil, "")
+				a1.recreate()
+				s1.mustMove(prefix)
+				a2.await("GET kv/app/a?raw", "200 1")
+				a2.await("PUT kv/app/a 2", "200 true")
+			})
+		})
+	}
+}
+
+// An agent that has missed a move back still has the mount when it creates the keyspace.
+func TestCreationKeepsReturnedPrefixOpen(t *testing.T) {
+	for _, compacted := range []bool{false, true} {
+		t.Run(fmt.Sprint("compacted=", compacted), func(t *testing.T) {
+			onThreeAgents(t, func(t *testing.T, _ *nodetest.Cluster, s1, a1, _ *agent) {
+				call := func(c *client.StrongCall) uint64 {
+					t.Helper()
+					reply, err := s1.Node.StrongCall(t.Context(), DefaultKeyspace, c)
+					wantError(t, err, nil, "")
+					return reply.Revision
+				}
+				s1.mustMove("app/")
+				const fence = program.FenceKey + "app/"
+				steps := []program.Step{{Op: program.OpSet, Key: fence, LockIndex: program.FenceMark}, {Op: program.OpDelete, Key: fence}}
+				call(&client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: steps}})
+				if compacted { // only this key shows that the prefix is in use
+					wantError(t, s1.putNatively(DefaultKeyspace, "app/a", "1"), nil, "")
+					call(&client.StrongCall{Kind: client.CallCompact, Revision: call(&client.StrongCall{Kind: client.CallStatus})})
+				}
+				a1.recreate()
+				wantError(t, s1.putNatively(DefaultKeyspace, "app/a", "2"), nil, "")
+			})
+		})
+	}
+}

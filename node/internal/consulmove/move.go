@@ -201,10 +201,7 @@ func (m *move) scan(ctx context.Context, span client.TxnGet) (entries []client.S
 
 // commit writes the fence f and executes steps behind it, unless another move has changed the fence.
 func (m *move) commit(ctx context.Context, f consulmount.Fence, steps ...program.Step) error {
-	f.Keyspace = m.mount.Keyspace
-	value, _ := json.Marshal(f) // a Fence always marshals
-	set := program.Step{Op: program.OpSet, Key: m.fenceKey(), Value: value, LockIndex: program.FenceMark, If: program.IfMod, Mod: m.fenceMod, Must: true}
-	p := &program.Program{Steps: append([]program.Step{set}, steps...)}
+	p := &program.Program{Steps: append([]program.Step{m.setFence(f)}, steps...)}
 	reply, err := m.Router.StrongCall(ctx, m.mount.Strong, &client.StrongCall{Kind: client.CallProgram, Program: p})
 	switch {
 	case err != nil:
@@ -214,6 +211,13 @@ func (m *move) commit(ctx context.Context, f consulmount.Fence, steps ...program
 	}
 	m.fence, m.fenceMod = f, reply.Revision
 	return nil
+}
+
+// setFence returns the step that writes f, and aborts its program if the fence has changed.
+func (m *move) setFence(f consulmount.Fence) program.Step {
+	f.Keyspace = m.mount.Keyspace
+	value, _ := json.Marshal(f) // a Fence always marshals
+	return program.Step{Op: program.OpSet, Key: m.fenceKey(), Value: value, LockIndex: program.FenceMark, If: program.IfMod, Mod: m.fenceMod, Must: true}
 }
 
 func (m *move) fenceKey() string { return program.FenceKey + m.mount.Prefix }
