@@ -438,6 +438,24 @@ func TestUndoAcrossMoveOfConsulPrefix(t *testing.T) {
 	})
 }
 
+// The move creates the eventual keyspace, which thus has no state at the given time.
+func TestFailedRollbackBeyondMoveGivesAdvice(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/db/a=1:1 app/web/a=1:2")
+		since := b.now()
+		nodetest.Settle(time.Minute)
+		b.move(true)
+		for _, to := range []string{"61s", since} {
+			b.write("app/db/a app/web/a=2:3")
+			r := bed.meshkv("keyspace", "rollback", "consul", "--prefix", "app/db/", "--to", to, "--addr", b.api)
+			r.expect(t, codeError, "no history of keyspace config")
+			b.followAdvice(r)
+			b.want("app/db/a=1:1 app/web/a=2:3")
+		}
+	})
+}
+
 // followAdvice runs the export and the import that r names.
 func (b *consulBed) followAdvice(r result) {
 	b.t.Helper()

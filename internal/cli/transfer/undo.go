@@ -94,6 +94,9 @@ func undoIn(ctx context.Context, named *bulk.Target, o UndoOptions, approve func
 	if errors.Is(err, errV04) && o.Request.Rollback && c == named {
 		return rollbackV04(ctx, c, o, approve)
 	} else if err != nil {
+		if errors.Is(err, client.ErrCompacted) && c != named {
+			u.noteMissingHistory(ctx, mount)
+		}
 		return plan, err
 	}
 	c.Conn.ShowProgress("")

@@ -80,6 +80,21 @@ func (u *undoer) checkMoves(ctx context.Context, o *UndoOptions, followed consul
 	return u.noteEarlierPlace(ctx, mount, under, u.movedFrom != "")
 }
 
+// noteMissingHistory tells the user how to get the keys of a time that the eventual keyspace of m
+// has no history for, if the prefix was not there yet.
+func (u *undoer) noteMissingHistory(ctx context.Context, m consulmount.Mount) {
+	if u.since.At.IsZero() { // no plan has resolved it
+		u.since.At = time.Now().Add(-u.since.Ago)
+	}
+	under := u.Prefix
+	if under == consulmount.FolderKey {
+		under = ""
+	}
+	if advice, elsewhere, err := u.adviseEarlierPlace(ctx, m, under); err == nil && elsewhere {
+		u.Conn.Notef("the Consul prefix %q was in another keyspace at the start of this period. %s", m.Prefix, advice)
+	}
+}
+
 // noteCopy tells the user how to repair Consul's keys, of which o selects only a copy.
 func (u *undoer) noteCopy(ctx context.Context, o UndoOptions, under string) error {
 	var m consulmount.Mount
