@@ -94,3 +94,14 @@ func (r *faultRun) rewriteMoved(s operator.Step, at *managedNode, res result, e 
 		return policy{overwrites: true, fromExport: true}.apply(f, now, earlier.of(model).Visible())
 	})
 }
+
+// checkFenced checks that stateSpace rejects a key that Consul's clients would not see. A fault may
+// interrupt the creation of the keyspace, so the check needs a plan that has had none yet.
+func (r *faultRun) checkFenced(at *managedNode) {
+	if f := r.feature(movedFeature); f == nil || f.keyspace != configSpace || !r.faultsEnd.IsZero() {
+		return
+	}
+	if r.run(at, "put", stateSpace+"/"+movedPrefix+"hidden", "value").code == codeOK {
+		r.failf(operator.Incomplete, "keyspace %s has accepted a key under the moved prefix %s", stateSpace, movedPrefix)
+	}
+}

@@ -416,6 +416,7 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 		r.removed = keyspace
 		r.work()
 		r.removed = ""
+		r.checkFenced(at)
 	}
 	res := r.attempt(at, "keyspace", "restore", keyspace)
 	if res.code == codeConflict { // the name has keys again
