@@ -37,8 +37,3 @@ func (n *Node) moveConsulPrefix(ctx context.Context, c *client.Call) error {
 	}
 	return consulmove.Run(ctx, cfg, c.Keyspace, strong, prefix)
 }
-
-// refence completes the creation of a strong keyspace; see [consulmove.Refence].
-func (n *Node) refence(ctx context.Context, strong string) error {
-	return consulmove.Refence(ctx, consulmove.Config{Router: n.dispatcher, Replicas: n.replicas, Registry: n.registry}, strong)
-}

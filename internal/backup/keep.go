@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/base/fanout"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
@@ -35,7 +36,7 @@ func (s summary) mayFollowLoss() bool {
 func (s summary) lossSince(earlier *File) string {
 	for _, p := range earlier.Parts {
 		i := slices.IndexFunc(s.strong, func(k Keyspace) bool { return k.Name == p.Keyspace.Name && k.Mode == p.Keyspace.Mode })
-		switch hasKeys := p.Count.Keys > 0; {
+		switch hasKeys := p.Count.Keys > p.Keyspace.fences(); {
 		case !hasKeys && p.pools.offset == 0:
 		case s.noKeys && (hasKeys || s.noPools):
 			return "the cluster has no keys"
@@ -47,6 +48,14 @@ func (s summary) lossSince(earlier *File) string {
 		}
 	}
 	return ""
+}
+
+// fences returns how many of the saved keys only record a moved Consul prefix. Even a new keyspace may have those.
+func (k *Keyspace) fences() int {
+	if k.Mode != client.StrongMode {
+		return 0
+	}
+	return len(k.Consul)
 }
 
 // savedWithoutServer reports whether a strong keyspace was saved from a read-only replica, which does
@@ -89,7 +98,11 @@ func (j *saveJob) keepEarlier(ctx context.Context, path string) error {
 		return nil
 	}
 	hasPools := slices.ContainsFunc(j.report.Keyspaces, func(k KeyspaceReport) bool { return k.Pools > 0 })
-	s := summary{noKeys: len(j.opts.Keyspaces) == 0 && j.report.Keys == 0, noPools: !hasPools, strong: j.strongNow(ctx)}
+	keys := j.report.Keys
+	for _, k := range j.strong {
+		keys -= k.fences()
+	}
+	s := summary{noKeys: len(j.opts.Keyspaces) == 0 && keys <= 0, noPools: !hasPools, strong: j.strongNow(ctx)}
 	reason := s.reasonToKeep(path)
 	if reason == "" {
 		return nil

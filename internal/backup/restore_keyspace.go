@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -62,23 +63,21 @@ func (k *keyspaceRestore) state(ctx context.Context) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if ignored, err := k.ignores(ctx, e.Key); !ignored {
+		if inherited, err := k.isInheritedFence(ctx, e.Key); !inherited {
 			return StateOccupied, err
 		}
 	}
 	return StateEmpty, nil
 }
 
-// ignores reports whether the keyspace counts as empty despite a key. Even a new keyspace may have
-// fences. One that the backup lacks still requires RestoreOptions.Wins, because the restore would
-// write the keys under its prefix.
-func (k *keyspaceRestore) ignores(ctx context.Context, key string) (bool, error) {
+// isInheritedFence reports whether key is a fence that the keyspace has had since its creation.
+func (k *keyspaceRestore) isInheritedFence(ctx context.Context, key string) (bool, error) {
 	prefix, named := strings.CutPrefix(key, program.FenceKey)
-	if !named || k.opts.Wins == "" && !k.source.HadMoved(prefix) {
+	if !named {
 		return false, nil
 	}
 	fences, err := k.target.Fences(ctx, 0)
-	return fences.IsFence(key), err
+	return slices.ContainsFunc(fences, func(f bulk.Fence) bool { return f.Prefix == prefix && f.Inherited }), err
 }
 
 // skipped reports whether the restore leaves the keyspace as it is.
@@ -148,11 +147,8 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {
-		follow := consulroute.FollowOptions{Override: true}
-		if k.opts.Wins == "" || k.opts.Wins == WinsPresent { // the eventual keyspace may have keys, even if t is new
-			follow.IfOccupied = "to overwrite them, restore again with " + k.opts.Names.WinsBackup
-		}
-		err = route.Follow(ctx, &m, follow)
+		merges := k.opts.Wins == WinsBackup || k.opts.Wins == WinsMissing // the eventual keyspace may have keys, even if t is new
+		err = route.Follow(ctx, &m, consulroute.FollowOptions{Override: true, SkipOccupied: !merges, Overwrite: k.opts.Names.WinsBackup})
 	}
 	switch {
 	case err != nil || summary == nil:

@@ -64,7 +64,12 @@ func (t *Target) HidesFences(ctx context.Context) bool {
 	return errors.Is(err, client.ErrDenied)
 }
 
-// LocalFences is like [Target.Fences], but reads one replica, and so needs no quorum.
+// Fences is like [Target.Fences] for the current state of any strong keyspace.
+func (c *Conn) Fences(ctx context.Context, strong string) (Fences, error) {
+	return c.readFences(ctx, strong, 0, false)
+}
+
+// LocalFences is like [Conn.Fences], but reads one replica, and so needs no quorum.
 func (c *Conn) LocalFences(ctx context.Context, strong string) (Fences, error) {
 	return c.readFences(ctx, strong, 0, true)
 }

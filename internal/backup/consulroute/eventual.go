@@ -54,7 +54,7 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 		if s.Mode != client.StrongMode {
 			continue
 		}
-		fences, err := t.Conn.LocalFences(ctx, s.Name)
+		fences, err := fencesOf(ctx, t.Conn, s)
 		if errors.Is(err, client.ErrJoining) || err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrNeedsStrong) {
 			return err
 		}
@@ -63,6 +63,19 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 		}
 	}
 	return nil
+}
+
+// fencesOf returns the fences of the strong keyspace to which s belongs. It needs a quorum only if
+// the command writes that keyspace.
+func fencesOf(ctx context.Context, c *bulk.Conn, s *Saved) (bulk.Fences, error) {
+	if !s.Selected {
+		return c.LocalFences(ctx, s.Name)
+	}
+	fences, err := c.Fences(ctx, s.Name)      // the command may have only just created them
+	if errors.Is(err, client.ErrNoKeyspace) { // a dry run has not
+		return describe.InheritedFences(ctx, c, s.Name)
+	}
+	return fences, err
 }
 
 // mountOf returns the prefix that a saved eventual keyspace served. Before version 0.6, only the

@@ -44,11 +44,6 @@ func (s *Saved) moved() []describe.Mount {
 	return slices.DeleteFunc(slices.Clone(s.Consul), func(m describe.Mount) bool { return m.Strong != s.Name })
 }
 
-// HadMoved reports whether the prefix had left a strong keyspace.
-func (s *Saved) HadMoved(prefix string) bool {
-	return slices.ContainsFunc(s.moved(), func(m describe.Mount) bool { return m.Prefix == prefix })
-}
-
 // A File lists the keyspaces of a backup or an export.
 type File []*Saved
 
@@ -61,10 +56,11 @@ func (f File) find(name string) *Saved {
 	return nil
 }
 
-// Order sorts a command's keyspaces so that a prefix is mounted before its keys are written.
+// Order sorts the strong keyspaces of a command first, so that every prefix has its mount and its
+// fence before its keys are written.
 func Order[T any](keyspaces []T, of func(T) *describe.Description) {
 	rank := func(k T) int {
-		if d := of(k); d.Mode == client.StrongMode && len(d.Consul) > 0 {
+		if of(k).Mode == client.StrongMode {
 			return 0
 		}
 		return 1
@@ -142,11 +138,13 @@ func (r *Route) Partial() bool { return len(r.omitted)+len(r.stale) > 0 }
 type FollowOptions struct {
 	// Override means that no setting stops the writes.
 	Override bool
-	// IfOccupied, if not empty, skips an eventual keyspace that has keys, and is the warning's advice.
-	IfOccupied string
+	// SkipOccupied leaves an eventual keyspace that has keys unchanged, with a warning.
+	SkipOccupied bool
+	// Overwrite is how that warning names the option that overwrites the keys.
+	Overwrite string
 }
 
-// errOccupied means that follow has obeyed FollowOptions.IfOccupied.
+// errOccupied means that follow has skipped a keyspace; see FollowOptions.SkipOccupied.
 var errOccupied = errors.New("the keyspace has keys")
 
 // Follow writes the keys whose prefix has moved out of the keyspace since they were saved. It uses
@@ -183,7 +181,8 @@ func (r *Route) Follow(ctx context.Context, m *bulk.Merger, o FollowOptions) err
 		switch err := r.follow(ctx, m, mount, o); {
 		case errors.Is(err, errOccupied):
 			m.Left += count
-			r.target.Conn.Notef("warning: %s: skipped the keys under %q, because keyspace %s serves that Consul prefix now, and has keys; %s", mount.Strong, mount.Prefix, mount.Keyspace, o.IfOccupied)
+			r.target.Conn.Notef("warning: %s: skipped the keys under %q, because keyspace %s serves that Consul prefix now, and has keys; to overwrite them, repeat the command with %s",
+				mount.Strong, mount.Prefix, mount.Keyspace, o.Overwrite)
 		case errors.Is(err, client.ErrDenied) && count == 0:
 			r.target.Conn.Notef("%s: deleted no key under %q, because those are in keyspace %s: %v", mount.Strong, mount.Prefix, mount.Keyspace, err)
 		case err != nil:
@@ -207,7 +206,7 @@ func (r *Route) follow(ctx context.Context, m *bulk.Merger, mount consulmount.Mo
 	if _, err := servedPrefix(ctx, t); err != nil {
 		return err
 	}
-	if o.IfOccupied != "" {
+	if o.SkipOccupied {
 		if occupied, err := hasKeys(ctx, t, ""); err != nil || occupied {
 			return cmp.Or(err, errOccupied)
 		}

@@ -16,7 +16,12 @@ import (
 // openStrong is File.Open for a strong keyspace.
 func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error) {
 	t := r.target
-	if r.fences, err = t.Fences(ctx, 0); err != nil {
+	if t.Strong == nil { // a dry run has not created it
+		r.fences, err = describe.InheritedFences(ctx, t.Conn, t.Name())
+	} else {
+		r.fences, err = t.Fences(ctx, 0)
+	}
+	if err != nil {
 		return err
 	}
 	var returned []describe.Mount // the prefixes that are no longer where the file has them

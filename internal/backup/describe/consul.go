@@ -49,6 +49,18 @@ func served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mou
 	return []Mount{mount}, err
 }
 
+// InheritedFences returns the fences that an absent strong keyspace would get at its creation. A client
+// that may not read the registry gets none.
+func InheritedFences(ctx context.Context, c *bulk.Conn, strong string) (fences bulk.Fences, err error) {
+	mounts, err := recordedMounts(ctx, c, "")
+	for _, m := range mounts {
+		if m.Strong == strong && m.Routes() {
+			fences = append(fences, bulk.Fence{Prefix: m.Prefix, Fence: m.InheritedFence()})
+		}
+	}
+	return fences, err
+}
+
 // recordedMounts returns the registry's mounts, in any state, of the keyspaces whose names start
 // with prefix. A client that may not read them gets none.
 func recordedMounts(ctx context.Context, c *bulk.Conn, prefix string) (mounts []consulmount.Mount, err error) {

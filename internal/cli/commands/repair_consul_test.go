@@ -472,7 +472,7 @@ func newServerAndConsulBed(t *testing.T, bed *testbed) (server, agent *consulBed
 	return &consulBed{testbed: bed, t: t, api: s.http}, agent
 }
 
-// The keyspace has no keys, but Consul's clients see some.
+// Consul's clients see keys, although the strong keyspace has none.
 func TestRestoreWithoutPolicyKeepsServedPrefix(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		server, b := newServerAndConsulBed(t, bed)
@@ -482,10 +482,54 @@ func TestRestoreWithoutPolicyKeepsServedPrefix(t *testing.T) {
 		b.move(true)
 		b.write("app/a app/b=new:7")
 		bed.meshkv("restore", backup, "--addr", b.api).expect(t, codeConflict, "already keys in consul")
+		for _, at := range []*consulBed{server, b} {
+			b.run("keyspace rm consul --yes")
+			b.now()
+			for _, flags := range []string{" --dry-run", ""} {
+				at.run("restore "+backup+flags).expect(t, codeOK, "2 left unchanged", `skipped the keys under "app/"`, "--wins backup")
+			}
+			b.now()
+			b.want("app/b=new:7")
+		}
+	})
+}
+
+// The file has both keyspaces, but the prefix had not moved yet.
+func TestRepairOfBothKeyspacesFollowsPrefixAfterRemoval(t *testing.T) {
+	for _, command := range []string{"restore BACKUP --wins backup --exact", "import --all EXPORT"} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				server, b := newServerAndConsulBed(t, bed)
+				backup := filepath.Join(t.TempDir(), "backup")
+				b.write("app/a=old:2 app/b=old:3 other=old:6")
+				b.run("put config/own 1")
+				b.run("backup " + backup)
+				command := strings.NewReplacer("BACKUP", backup, "EXPORT", writeFile(t, b.run("export --all").stdout)).Replace(command)
+				b.move(true)
+				b.write("app/a app/b=new:7")
+				b.run("keyspace rm consul --yes")
+				b.now()
+				for _, flags := range []string{" --dry-run", ""} {
+					server.run(command+flags).expect(t, codeOK, "config: includes the keys that were saved as consul/app/")
+				}
+				b.now()
+				b.want("app/a=old:2 app/b=old:3 app/own=1:0 other=old:6")
+			})
+		})
+	}
+}
+
+func TestBackupOfOnlyFencesKeepsEarlierFile(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b, backup := newConsulBed(t, bed, "host-1"), "backup "+filepath.Join(t.TempDir(), "backup")
+		b.write("other=1:0")
+		b.move(true)
+		b.run(backup)
 		b.run("keyspace rm consul --yes")
-		b.now()
-		server.run("restore "+backup).expect(t, codeOK, "created", `skipped the keys under "app/"`, "--wins backup")
-		b.now()
-		b.want("app/b=new:7")
+		b.run("keyspace create consul --mode strong")
+		b.run(backup).expect(t, codeOK, "the earlier file was kept")
+		if r := b.run(backup); strings.Contains(r.stderr, "kept") {
+			t.Errorf("a backup without keys was kept: %s", r.stderr)
+		}
 	})
 }

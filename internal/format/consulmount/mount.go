@@ -45,6 +45,14 @@ const (
 // Routes reports whether the eventual keyspace serves the prefix. It is false for the zero Mount.
 func (m Mount) Routes() bool { return m.State == Active || m.State == Returning }
 
+// InheritedFence returns the fence that a new strong keyspace gets for a mount that routes.
+func (m Mount) InheritedFence() Fence {
+	if m.State == Returning {
+		return Fence{Keyspace: m.Keyspace, Phase: Collecting, Thaw: true, Inherited: true}
+	}
+	return Fence{Keyspace: m.Keyspace, Phase: InEventual, Inherited: true}
+}
+
 // DefaultStrong is the strong keyspace that has Consul's keys, unless the operator chooses another.
 const DefaultStrong = "consul"
 
@@ -85,6 +93,8 @@ type Fence struct {
 	// Thaw means that a move has frozen the eventual keyspace, as opposed to an operator.
 	Thaw   bool         `json:"thaw,omitempty"`
 	Copied client.Token `json:"copied,omitempty"` // as in Mount; only in the phase Both
+	// Inherited means that the prefix has moved out of an earlier strong keyspace with this name.
+	Inherited bool `json:"inherited,omitempty"`
 }
 
 // A Phase says which keyspace has the current keys of a fenced prefix.

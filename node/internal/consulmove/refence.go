@@ -7,7 +7,11 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/program"
+	"github.com/meshkv/meshkv/node/internal/replicas"
+	"github.com/meshkv/meshkv/node/internal/route"
+	"github.com/meshkv/meshkv/node/internal/system"
 )
 
 // refenceAttempts allows for a new epoch, which a new keyspace may start at any moment, and which
@@ -17,25 +21,22 @@ const refenceAttempts = 2
 // Refence gives a new strong keyspace the fences of the mounts that have outlived its predecessor.
 // It skips a prefix that is or was in use there, so it is harmless for an older keyspace. It needs
 // no replica of the eventual keyspaces.
-func Refence(ctx context.Context, cfg Config, strong string) error {
-	_, mounts := cfg.Registry.ConsulMoves(strong)
+func Refence(ctx context.Context, router *route.Dispatcher, set *replicas.Set, registry *system.Registry, strong string) error {
+	_, mounts := registry.ConsulMoves(strong)
 	for prefix, eventual := range mounts {
-		mount, err := cfg.Replicas.Mount(ctx, eventual)
+		mount, err := set.Mount(ctx, eventual)
 		if err == nil && mount.Routes() && mount.Strong == strong {
-			err = (&move{Config: cfg, mount: mount}).refence(ctx)
+			err = (&move{Config: Config{Router: router}, mount: mount}).refence(ctx)
 		}
 		if err != nil {
-			return fmt.Errorf("keyspace %s exists, but may not have recorded that keyspace %s serves its Consul prefix %q; repeat the command: %w", strong, eventual, prefix, err)
+			return fmt.Errorf("keyspace %s exists, but may not have recorded that keyspace %s serves its Consul prefix %q: %w; to record that, run '%s'",
+				strong, eventual, prefix, err, consulmount.MoveCommand(eventual, strong, display.ShellQuote(prefix)))
 		}
 	}
 	return nil
 }
 
 func (m *move) refence(ctx context.Context) error {
-	fence := consulmount.Fence{Phase: consulmount.InEventual}
-	if m.mount.State == consulmount.Returning {
-		fence = consulmount.Fence{Phase: consulmount.Collecting, Thaw: true}
-	}
 	prefix, end := m.mount.Prefix, client.PrefixEnd(m.mount.Prefix)
 	for range refenceAttempts {
 		status, err := m.Router.StrongCall(ctx, m.mount.Strong, &client.StrongCall{Kind: client.CallStatus})
@@ -55,7 +56,7 @@ func (m *move) refence(ctx context.Context) error {
 		}
 		// If the history has a fence, a move has lifted it, and this node's mount is outdated.
 		guards := []program.Guard{{Key: m.fenceKey(), Since: status.Compacted}, {Key: prefix, End: end, Since: reply.Revision}}
-		p := &program.Program{Guards: guards, Steps: []program.Step{m.setFence(fence)}}
+		p := &program.Program{Guards: guards, Steps: []program.Step{m.setFence(m.mount.InheritedFence())}}
 		reply, err = m.Router.StrongCall(ctx, m.mount.Strong, &client.StrongCall{Kind: client.CallProgram, Program: p})
 		if err != nil || !reply.Outcome.Conflict {
 			return err
