@@ -533,3 +533,19 @@ func TestBackupOfOnlyFencesKeepsEarlierFile(t *testing.T) {
 		}
 	})
 }
+
+// A client that may not read the mounts learns of one only by creating the strong keyspace.
+func TestImportByRestrictedClientFollowsPrefixAfterRemoval(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, newClient := newSecuredConsulBed(t, bed)
+		admin.run("keyspace create state --mode strong")
+		admin.run("put state/app/a saved")
+		admin.run("put config/own 1")
+		export := writeFile(t, admin.run("export config").stdout+admin.run("export state").stdout)
+		admin.run("keyspace set config --consul-prefix app/ --consul-keyspace state")
+		admin.run("del config/a")
+		admin.run("keyspace rm state --yes")
+		newClient("--read config --write config --read state --write state --admin state").run("import --all " + export)
+		admin.run("get config/a").expect(t, codeOK, "saved")
+	})
+}
