@@ -72,19 +72,22 @@ func TestRebuildDuringCalls(t *testing.T) {
 		var calls sync.WaitGroup
 		defer calls.Wait()
 		defer end()
+		const callsPerRebuild = 500 // without a limit, the callers can outrun the disk, and are rejected
 		progress := map[string]chan struct{}{"a": make(chan struct{}, 1), "b": make(chan struct{}, 1)}
 		for key, called := range progress {
 			calls.Go(func() {
 				defer end()
-				for until.Err() == nil {
+				for i := 1; until.Err() == nil; i++ {
 					_, perr := ks.Put(t.Context(), key, []byte("v"), nil)
 					if _, err := ks.Get(t.Context(), key, nil); perr != nil || err != nil {
 						t.Errorf("put: %v; get: %v", perr, err)
 						return
 					}
-					select {
-					case called <- struct{}{}:
-					default:
+					if i%callsPerRebuild == 0 {
+						select {
+						case called <- struct{}{}:
+						case <-until.Done():
+						}
 					}
 				}
 			})

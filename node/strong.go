@@ -11,7 +11,6 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
-	"github.com/meshkv/meshkv/node/internal/consulmove"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/placements"
 	"github.com/meshkv/meshkv/node/internal/readreplica"
@@ -148,10 +147,7 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 			return setting.Errorf("%w: this server has no cluster to join and was not configured to bootstrap one: "+
 				"set %s to %s for a single server, or set %s to an existing cluster", client.ErrNoQuorum, setting.BootstrapServers, n.cfg.Name, setting.Join)
 		}
-		if err := n.admin.Create(ctx, spec); err != nil || !n.strong.IsServer() { // an agent has forwarded the call
-			return err
-		}
-		return consulmove.Refence(ctx, n.dispatcher, n.replicas, n.registry, spec.Name)
+		return n.admin.Create(ctx, spec)
 	}
 	return fmt.Errorf("%w: invalid keyspace mode %q: use eventual or strong", client.ErrBadRequest, spec.Mode)
 }
@@ -241,14 +237,10 @@ func (n *Node) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clien
 	for {
 		r, err := n.StrongCall(ctx, spec.Name, &client.StrongCall{Kind: client.CallStatus})
 		if err == nil && r.Revision > floor {
-			break
+			return floor, nil
 		}
 		if wait.Sleep(ctx, floorPollInterval) != nil {
 			return floor, fmt.Errorf("%w: keyspace %s is not ready for the restore, because it has not started its new epoch yet (raised its revisions above those of the old cluster): %w", client.ErrTimeout, spec.Name, errors.Join(err, context.Cause(ctx)))
 		}
 	}
-	if !n.strong.IsServer() { // an agent has forwarded the call
-		return floor, nil
-	}
-	return floor, consulmove.Refence(ctx, n.dispatcher, n.replicas, n.registry, spec.Name)
 }
