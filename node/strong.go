@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/consensus/logstore"
 	"github.com/meshkv/meshkv/internal/base/setting"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/node/internal/consulmove"
 	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/placements"
 	"github.com/meshkv/meshkv/node/internal/readreplica"
@@ -83,6 +84,9 @@ func (n *Node) newStrongServices() {
 		Stopped:   n.end.stopC,
 		Now:       n.cfg.now,
 		Logger:    n.log,
+		Prepare: func(ctx context.Context, name string) error {
+			return consulmove.Refence(ctx, consulmove.Config{Router: n.dispatcher, Replicas: n.replicas, Registry: n.registry, Level: n.directory.Level()}, name)
+		},
 	})
 }
 

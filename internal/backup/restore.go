@@ -265,7 +265,7 @@ func (r *Restore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		defer finish()
 	}
 	ordered := slices.Clone(all)
-	consulroute.Order(ordered, func(k *keyspaceRestore) *describe.Description { return k.source.Description })
+	slices.SortStableFunc(ordered, func(a, b *keyspaceRestore) int { return a.rank - b.rank })
 	for _, k := range ordered {
 		if k.epochErr != nil {
 			k.opts.NoEpoch = true

@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
-	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/provenance"
 )
 
@@ -26,6 +24,7 @@ type keyspaceRestore struct {
 	source *consulroute.Saved // part, as an element of file
 
 	target *bulk.Target
+	rank   int // see consulroute.Rank
 	report KeyspaceReport
 	// epochErr is the reason why the keyspace's revision counter cannot be raised (see
 	// startEpoch): a server is too old, or the caller lacks permission.
@@ -33,14 +32,23 @@ type keyspaceRestore struct {
 }
 
 // check finds the state of the keyspace in the cluster, and returns an error if the
-// keyspace cannot be restored. It changes nothing.
+// keyspace cannot be restored. It changes nothing in the cluster.
 func (k *keyspaceRestore) check(ctx context.Context, c *bulk.Conn) (err error) {
 	saved := &k.part.Keyspace
 	k.report = KeyspaceReport{Name: saved.Name, Mode: saved.Mode, Keys: k.part.Count.Keys, Stale: saved.Stale}
 	if k.target, err = c.Open(ctx, saved.Name); err != nil {
 		return err
 	}
-	if k.report.State, err = k.state(ctx); err != nil || !k.startsEpoch() {
+	if k.report.State, err = k.state(ctx); err != nil {
+		return err
+	}
+	if k.skipped() {
+		if k.target.Strong == nil { // so that a strong keyspace reports the keys that this one does not take
+			k.source.Selected = false
+		}
+		return nil
+	}
+	if k.rank, err = consulroute.Rank(ctx, k.target, k.source.Description); err != nil || !k.startsEpoch() {
 		return err
 	}
 	if _, err = k.startEpoch(ctx, true); k.opts.Floor == 0 && (isTooOld(err) || errors.Is(err, client.ErrDenied)) {
@@ -59,25 +67,20 @@ func (k *keyspaceRestore) state(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("%w: the keyspace is %s here, but %s in the backup; restore it under an unused name, remove the existing keyspace, or exclude it with %s",
 			client.ErrConflict, mode, k.part.Keyspace.Mode, k.opts.Names.Keyspaces)
 	}
-	for e, err := range k.target.Keyspace.List(ctx, "", &client.ListOptions{KeysOnly: true}) {
+	fences, err := k.target.Fences(ctx, 0)
+	if err != nil {
+		return "", err
+	}
+	inherited := slices.DeleteFunc(fences, func(f bulk.Fence) bool { return !f.Inherited }) // even a new keyspace has these
+	for e, err := range k.target.Keyspace.List(ctx, "", &client.ListOptions{Limit: len(inherited) + 1, KeysOnly: true}) {
 		if err != nil {
 			return "", err
 		}
-		if inherited, err := k.isInheritedFence(ctx, e.Key); !inherited {
-			return StateOccupied, err
+		if !inherited.IsFence(e.Key) {
+			return StateOccupied, nil
 		}
 	}
 	return StateEmpty, nil
-}
-
-// isInheritedFence reports whether key is a fence that the keyspace has had since its creation.
-func (k *keyspaceRestore) isInheritedFence(ctx context.Context, key string) (bool, error) {
-	prefix, named := strings.CutPrefix(key, program.FenceKey)
-	if !named {
-		return false, nil
-	}
-	fences, err := k.target.Fences(ctx, 0)
-	return slices.ContainsFunc(fences, func(f bulk.Fence) bool { return f.Prefix == prefix && f.Inherited }), err
 }
 
 // skipped reports whether the restore leaves the keyspace as it is.

@@ -65,14 +65,15 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 	return nil
 }
 
-// fencesOf returns the fences of the strong keyspace to which s belongs. It needs a quorum only if
-// the command writes that keyspace.
+// fencesOf returns the fences that the strong keyspace of s has, or would get if it is absent. It needs
+// a quorum only if the command writes that keyspace.
 func fencesOf(ctx context.Context, c *bulk.Conn, s *Saved) (bulk.Fences, error) {
-	if !s.Selected {
-		return c.LocalFences(ctx, s.Name)
+	read := c.LocalFences
+	if s.Selected { // a local replica may lack the fences of a keyspace that the command has just created
+		read = c.Fences
 	}
-	fences, err := c.Fences(ctx, s.Name)      // the command may have only just created them
-	if errors.Is(err, client.ErrNoKeyspace) { // a dry run has not
+	fences, err := read(ctx, s.Name)
+	if errors.Is(err, client.ErrNoKeyspace) && !errors.Is(err, client.ErrJoining) {
 		return describe.InheritedFences(ctx, c, s.Name)
 	}
 	return fences, err

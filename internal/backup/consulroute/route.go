@@ -56,16 +56,20 @@ func (f File) find(name string) *Saved {
 	return nil
 }
 
-// Order sorts the strong keyspaces of a command first, so that every prefix has its mount and its
-// fence before its keys are written.
-func Order[T any](keyspaces []T, of func(T) *describe.Description) {
-	rank := func(k T) int {
-		if of(k).Mode == client.StrongMode {
-			return 0
-		}
-		return 1
+// Rank returns the position of a saved keyspace among those of a command, which writes the lowest first.
+// A prefix then has its mount and its fence before its keys are written.
+func Rank(ctx context.Context, t *bulk.Target, saved *describe.Description) (int, error) {
+	switch {
+	case saved.Mode == client.StrongMode && len(saved.Consul) > 0:
+		return -1, nil
+	case t.Strong != nil:
+		return 0, nil
 	}
-	slices.SortStableFunc(keyspaces, func(a, b T) int { return rank(a) - rank(b) })
+	prefix, err := servedPrefix(ctx, t)
+	if prefix != "" { // the command may have to create the strong keyspace, which inherits the fence
+		return 1, err
+	}
+	return 0, err
 }
 
 // view returns the keys of the strong keyspace s as Consul's clients saw them, except under the

@@ -509,8 +509,11 @@ func TestRepairOfBothKeyspacesFollowsPrefixAfterRemoval(t *testing.T) {
 				b.write("app/a app/b=new:7")
 				b.run("keyspace rm consul --yes")
 				b.now()
+				const adopted = "config: includes the keys that were saved as consul/app/"
+				server.run("restore "+backup+" --dry-run --keyspaces config --wins backup").expect(t, codeOK, adopted)
+				server.run("restore "+backup+" --dry-run --wins present").expect(t, codeOK, `skipped the keys under "app/"`)
 				for _, flags := range []string{" --dry-run", ""} {
-					server.run(command+flags).expect(t, codeOK, "config: includes the keys that were saved as consul/app/")
+					server.run(command+flags).expect(t, codeOK, adopted)
 				}
 				b.now()
 				b.want("app/a=old:2 app/b=old:3 app/own=1:0 other=old:6")
@@ -541,11 +544,22 @@ func TestImportByRestrictedClientFollowsPrefixAfterRemoval(t *testing.T) {
 		admin.run("keyspace create state --mode strong")
 		admin.run("put state/app/a saved")
 		admin.run("put config/own 1")
-		export := writeFile(t, admin.run("export config").stdout+admin.run("export state").stdout)
+		export := writeFile(t, admin.run("export --all").stdout)
 		admin.run("keyspace set config --consul-prefix app/ --consul-keyspace state")
 		admin.run("del config/a")
 		admin.run("keyspace rm state --yes")
-		newClient("--read config --write config --read state --write state --admin state").run("import --all " + export)
+		newClient("--read config --write config --read consul --write consul --read state --write state --admin state").run("import --all " + export)
 		admin.run("get config/a").expect(t, codeOK, "saved")
+	})
+}
+
+func TestFirstUseWithoutAdminSetsInheritedFence(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, newClient := newSecuredConsulBed(t, bed)
+		admin.move(true)
+		writer := newClient("--read consul --write consul")
+		nodetest.Settle(time.Minute) // see newServerAndConsulBed
+		admin.run("keyspace rm consul --yes")
+		bed.command("put", "consul/app/hidden", "1", "--addr", writer.api).withEnv(writer.env).run().expect(t, codeConflict, "has moved")
 	})
 }

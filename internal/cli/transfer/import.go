@@ -217,7 +217,6 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 		}
 		return readOnly
 	})
-	consulroute.Order(e.sections, func(f *section) *describe.Description { return &f.header.Description })
 	for _, f := range e.sections {
 		f.beside, f.selected = e.sections, true
 	}
@@ -230,13 +229,18 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 		return nil
 	}
 	absent := make(map[*section]bool) // mounting a Consul prefix creates a keyspace before its turn
-	err = each(func(c *bulk.Target, f *section) error {
+	ranks := make(map[*section]int)
+	err = each(func(c *bulk.Target, f *section) (err error) {
 		absent[f] = c.Absent
+		if ranks[f], err = consulroute.Rank(ctx, c, &f.header.Description); err != nil {
+			return err
+		}
 		return checkImport(ctx, c, f, c.Strong != nil || c.Absent && f.header.Mode == client.StrongMode, o.Prune)
 	})
 	if err != nil {
 		return err
 	}
+	slices.SortStableFunc(e.sections, func(a, b *section) int { return ranks[a] - ranks[b] })
 	return each(func(c *bulk.Target, f *section) error {
 		return f.header.apply(ctx, c, absent[f], o.DryRun, func() error {
 			res, err := t.importSection(ctx, c, f, &o)

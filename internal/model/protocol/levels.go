@@ -60,6 +60,7 @@ const (
 	RetainedSettings = 7 // a removal leaves the settings of a restorable keyspace in the registry
 	SuppliedSecrets  = 7 // a node accepts a supplied secret as a bearer token or password
 	SharedNames      = 7 // a server grants shared host names in a renewal
+	InheritedFences  = 7 // a restore does not count the fences of a new keyspace as keys
 )
 
 // versions holds the first version that supports each level.

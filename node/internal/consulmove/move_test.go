@@ -10,6 +10,12 @@ import (
 
 // The tests of whole moves are in internal/endpoint/consul, where Consul's clients observe them.
 
+func TestNoInheritedFenceDuringUpgrade(t *testing.T) {
+	if err := Refence(t.Context(), Config{Level: protocol.InheritedFences - 1}, "consul"); err != nil { // any call would panic
+		t.Error(err)
+	}
+}
+
 func TestRejectedBeforeAnyCall(t *testing.T) {
 	for _, c := range []struct {
 		eventual, prefix string

@@ -9,9 +9,7 @@ import (
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/program"
-	"github.com/meshkv/meshkv/node/internal/replicas"
-	"github.com/meshkv/meshkv/node/internal/route"
-	"github.com/meshkv/meshkv/node/internal/system"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // refenceAttempts allows for a new epoch, which a new keyspace may start at any moment, and which
@@ -21,12 +19,15 @@ const refenceAttempts = 2
 // Refence gives a new strong keyspace the fences of the mounts that have outlived its predecessor.
 // It skips a prefix that is or was in use there, so it is harmless for an older keyspace. It needs
 // no replica of the eventual keyspaces.
-func Refence(ctx context.Context, router *route.Dispatcher, set *replicas.Set, registry *system.Registry, strong string) error {
-	_, mounts := registry.ConsulMoves(strong)
+func Refence(ctx context.Context, cfg Config, strong string) error {
+	if cfg.Level < protocol.InheritedFences {
+		return nil
+	}
+	_, mounts := cfg.Registry.ConsulMoves(strong)
 	for prefix, eventual := range mounts {
-		mount, err := set.Mount(ctx, eventual)
+		mount, err := cfg.Replicas.Mount(ctx, eventual)
 		if err == nil && mount.Routes() && mount.Strong == strong {
-			err = (&move{Config: Config{Router: router}, mount: mount}).refence(ctx)
+			err = (&move{Config: cfg, mount: mount}).refence(ctx)
 		}
 		if err != nil {
 			return fmt.Errorf("keyspace %s exists, but may not have recorded that keyspace %s serves its Consul prefix %q: %w; to record that, run '%s'",

@@ -37,6 +37,8 @@ type Config struct {
 	Stopped   <-chan struct{}  // closed when the node starts to shut down
 	Now       func() time.Time // the node's wall clock
 	Logger    *slog.Logger
+	// Prepare completes a keyspace that this server has created. It also runs if the keyspace already existed.
+	Prepare func(ctx context.Context, name string) error
 }
 
 // An Admin executes or forwards administrative operations for one node.
@@ -152,10 +154,16 @@ func hostSpec(spec client.KeyspaceSpec) host.Spec {
 	return host.Spec{Name: spec.Name, Voters: spec.Voters, Quota: spec.Quota, OwnLog: spec.OwnLog}
 }
 
-// announce waits until this node, and then all live nodes, know of a new strong keyspace.
+// announce waits until this node, and then all live nodes, know of a new strong keyspace. In
+// between, a server calls Config.Prepare.
 func (a *Admin) announce(ctx context.Context, name string) error {
 	if err := a.cfg.Strong.AwaitCreated(ctx, name); err != nil {
 		return err
+	}
+	if a.cfg.Strong.IsServer() {
+		if err := a.cfg.Prepare(ctx, name); err != nil {
+			return err
+		}
 	}
 	e, _ := a.cfg.Strong.Entry(name)
 	a.announcements.share(ctx, e.Keyspace, func() { a.cfg.Strong.Spread(ctx, name) })
