@@ -42,14 +42,13 @@ func (k *keyspaceRestore) check(ctx context.Context, c *bulk.Conn) (err error) {
 	if k.report.State, err = k.state(ctx); err != nil {
 		return err
 	}
-	if k.skipped() {
-		if k.target.Strong == nil { // so that a strong keyspace reports the keys that this one does not take
-			k.source.Selected = false
-		}
-		return nil
+	if !k.skipped() {
+		k.rank = consulroute.Rank(ctx, k.target, k.source.Description)
+	} else if k.target.Strong == nil {
+		k.source.Selected = false // it adopts no Consul keys, so the strong keyspace must report them
 	}
-	if k.rank, err = consulroute.Rank(ctx, k.target, k.source.Description); err != nil || !k.startsEpoch() {
-		return err
+	if !k.startsEpoch() {
+		return nil
 	}
 	if _, err = k.startEpoch(ctx, true); k.opts.Floor == 0 && (isTooOld(err) || errors.Is(err, client.ErrDenied)) {
 		k.epochErr, err = err, nil

@@ -58,18 +58,17 @@ func (f File) find(name string) *Saved {
 
 // Rank returns the position of a saved keyspace among those of a command, which writes the lowest first.
 // A prefix then has its mount and its fence before its keys are written.
-func Rank(ctx context.Context, t *bulk.Target, saved *describe.Description) (int, error) {
-	switch {
-	case saved.Mode == client.StrongMode && len(saved.Consul) > 0:
-		return -1, nil
-	case t.Strong != nil:
-		return 0, nil
+func Rank(ctx context.Context, t *bulk.Target, saved *describe.Description) int {
+	if saved.Mode == client.StrongMode && len(saved.Consul) > 0 {
+		return -1
 	}
-	prefix, err := servedPrefix(ctx, t)
-	if prefix != "" { // the command may have to create the strong keyspace, which inherits the fence
-		return 1, err
+	if t.Strong == nil && !t.Absent {
+		info, _ := t.Keyspace.Info(ctx) // Open repeats the call, and reports its error
+		if info.ConsulPrefix != "" {
+			return 1 // the command may have to create the strong keyspace, which inherits the fence
+		}
 	}
-	return 0, err
+	return 0
 }
 
 // view returns the keys of the strong keyspace s as Consul's clients saw them, except under the

@@ -38,6 +38,11 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 			r.noteUnselected(ctx, m)
 		}
 	}
+	for _, m := range t.Unfenced(ctx) {
+		if !slices.ContainsFunc(r.saved.moved(), isAt(m)) { // mount has dealt with those
+			t.Conn.Notef("warning: Consul's clients will not see any keys that this writes under %q, and you may have to delete those before the following repair: %s", m.Prefix, bulk.DescribeUnfenced(m))
+		}
+	}
 	var absent []describe.Mount
 	r.want, absent = f.view(r.saved, returned)
 	for _, m := range returned {

@@ -336,8 +336,8 @@ func TestRestoreOfMissingKeysKeepsFlagsOfNewKey(t *testing.T) {
 
 // newSecuredConsulBed returns a secured cluster's administrator, and a function that creates a client
 // with the given permissions.
-func newSecuredConsulBed(t *testing.T, bed *testbed) (admin *consulBed, newClient func(grants string) *consulBed) {
-	a := bed.startSecured("host-1")
+func newSecuredConsulBed(t *testing.T, bed *testbed, flags ...string) (admin *consulBed, newClient func(grants string) *consulBed) {
+	a := bed.newAgent("host-1").withFlags(append(flags, "--init")...).start()
 	admin = &consulBed{testbed: bed, t: t, api: a.socket()}
 	admin.run("keyspace create consul --mode strong")
 	clients := 0
@@ -513,7 +513,10 @@ func TestRepairOfBothKeyspacesFollowsPrefixAfterRemoval(t *testing.T) {
 				server.run("restore "+backup+" --dry-run --keyspaces config --wins backup").expect(t, codeOK, adopted)
 				server.run("restore "+backup+" --dry-run --wins present").expect(t, codeOK, `skipped the keys under "app/"`)
 				for _, flags := range []string{" --dry-run", ""} {
-					server.run(command+flags).expect(t, codeOK, adopted)
+					r := server.run(command + flags)
+					if r.expect(t, codeOK, adopted); strings.Contains(r.stderr, "dropped the Consul flags") {
+						t.Errorf("%s%s: %s", command, flags, r.stderr)
+					}
 				}
 				b.now()
 				b.want("app/a=old:2 app/b=old:3 app/own=1:0 other=old:6")
@@ -555,7 +558,7 @@ func TestImportByRestrictedClientFollowsPrefixAfterRemoval(t *testing.T) {
 
 func TestFirstUseWithoutAdminSetsInheritedFence(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		admin, newClient := newSecuredConsulBed(t, bed)
+		admin, newClient := newSecuredConsulBed(t, bed, "--consul", "127.0.0.1:8500")
 		admin.move(true)
 		writer := newClient("--read consul --write consul")
 		nodetest.Settle(time.Minute) // see newServerAndConsulBed

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -794,10 +795,14 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 			}
 		}
 		b.write(before)
+		backup := filepath.Join(t.TempDir(), "backup")
+		b.run("backup " + backup)
 		b.move(true)
 		saved := writeFile(t, b.run("export config").stdout)
 		wantNoWarning("export consul")
 		b.dropFence()
+		b.run("restore --wins missing "+backup).expect(t, codeOK, "2 keys put", "will not see", warning)
+		b.run("del --prefix consul/app/ --yes")
 		since := b.now()
 		b.write("app/a app/b=2:5")
 		for _, command := range []string{

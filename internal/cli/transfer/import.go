@@ -122,7 +122,8 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 	if err != nil {
 		return Result{}, fmt.Errorf("import: %w", err)
 	}
-	if f.flagged > 0 && c.Strong == nil && !c.Flagged {
+	strong := c.Strong != nil || c.Absent && f.selected && f.header.Mode == client.StrongMode // a dry run of ImportAll has not created it
+	if f.flagged > 0 && !strong && !c.Flagged {
 		t.Notef("dropped the Consul flags of %s, because only strong keyspaces store flags, and those that serve a Consul prefix", display.Keys(f.flagged))
 	}
 	if o.DryRun {
@@ -230,11 +231,8 @@ func (t *Client) ImportAll(ctx context.Context, in bulk.Input, o ImportOptions, 
 	}
 	absent := make(map[*section]bool) // mounting a Consul prefix creates a keyspace before its turn
 	ranks := make(map[*section]int)
-	err = each(func(c *bulk.Target, f *section) (err error) {
-		absent[f] = c.Absent
-		if ranks[f], err = consulroute.Rank(ctx, c, &f.header.Description); err != nil {
-			return err
-		}
+	err = each(func(c *bulk.Target, f *section) error {
+		absent[f], ranks[f] = c.Absent, consulroute.Rank(ctx, c, &f.header.Description)
 		return checkImport(ctx, c, f, c.Strong != nil || c.Absent && f.header.Mode == client.StrongMode, o.Prune)
 	})
 	if err != nil {

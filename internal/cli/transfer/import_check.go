@@ -71,9 +71,6 @@ func checkImport(ctx context.Context, c *bulk.Target, f *section, strong, prune 
 	if err != nil {
 		return fmt.Errorf("import: nothing was changed: %w", err)
 	}
-	for _, m := range c.Unfenced(ctx) {
-		c.Conn.Notef("warning: Consul's clients will not see any keys that this writes under %q, and you may have to delete those before the following repair: %s", m.Prefix, bulk.DescribeUnfenced(m))
-	}
 	return nil
 }
 

@@ -37,7 +37,7 @@ type Config struct {
 	Stopped   <-chan struct{}  // closed when the node starts to shut down
 	Now       func() time.Time // the node's wall clock
 	Logger    *slog.Logger
-	// Prepare completes a keyspace that this server has created. It also runs if the keyspace already existed.
+	// Prepare completes a keyspace that this server has created. A repeated Create calls it again.
 	Prepare func(ctx context.Context, name string) error
 }
 
@@ -147,7 +147,7 @@ func (a *Admin) Create(ctx context.Context, spec client.KeyspaceSpec) error {
 	case a.cfg.Strong.Host() == nil: // the server has waited for the other nodes
 		return a.cfg.Strong.AwaitCreated(ctx, spec.Name)
 	}
-	return a.announce(ctx, spec.Name)
+	return a.announce(ctx, spec.Name, true)
 }
 
 func hostSpec(spec client.KeyspaceSpec) host.Spec {
@@ -155,19 +155,18 @@ func hostSpec(spec client.KeyspaceSpec) host.Spec {
 }
 
 // announce waits until this node, and then all live nodes, know of a new strong keyspace. In
-// between, a server calls Config.Prepare.
-func (a *Admin) announce(ctx context.Context, name string) error {
+// between, a server calls Config.Prepare if prepare is true.
+func (a *Admin) announce(ctx context.Context, name string, prepare bool) error {
 	if err := a.cfg.Strong.AwaitCreated(ctx, name); err != nil {
 		return err
 	}
-	if a.cfg.Strong.IsServer() {
-		if err := a.cfg.Prepare(ctx, name); err != nil {
-			return err
-		}
+	var err error
+	if prepare && a.cfg.Strong.IsServer() {
+		err = a.cfg.Prepare(ctx, name)
 	}
 	e, _ := a.cfg.Strong.Entry(name)
 	a.announcements.share(ctx, e.Keyspace, func() { a.cfg.Strong.Spread(ctx, name) })
-	return nil
+	return err
 }
 
 // removedRefreshTimeout limits Refresh for a removed keyspace, which can be erased without a quorum.

@@ -176,6 +176,7 @@ func (a *Admin) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clie
 	if err := system.CheckUserName(spec.Name); err != nil {
 		return 0, err
 	}
+	creates := !a.cfg.Strong.Exists(spec.Name)
 	mustNotBeEventual := spec.Name
 	if o.Shadow {
 		mustNotBeEventual = ""
@@ -211,7 +212,8 @@ func (a *Admin) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clie
 	if err != nil || o.DryRun {
 		return floor, err
 	}
-	if err := a.announce(ctx, spec.Name); err != nil {
+	// Prepare relies on the history, which the epoch of an existing keyspace discards.
+	if err := a.announce(ctx, spec.Name, creates); err != nil {
 		return 0, err
 	}
 	return floor, nil
