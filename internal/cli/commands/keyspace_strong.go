@@ -96,7 +96,12 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 				settings.Order = &o
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
-				before := notes.Lookup(ctx, c, spec.Name)
+				var existed bool
+				if spec.Mode == modeStrong {
+					existed = notes.HasStrong(ctx, c, spec.Name)
+				} else {
+					existed = notes.Lookup(ctx, c, spec.Name).Mode == spec.Mode
+				}
 				if err := c.CreateKeyspace(ctx, spec); err != nil {
 					return fmt.Errorf("keyspace create: %w", err)
 				}
@@ -105,7 +110,7 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 						return fmt.Errorf("keyspace create: %s was created, but setting its order failed: %w", spec.Name, err)
 					}
 				}
-				if before.Mode == spec.Mode {
+				if existed {
 					a.note("keyspace " + spec.Name + " already existed, and keeps its keys")
 				}
 				if spec.Voters > 1 {

@@ -566,3 +566,15 @@ func TestFirstUseWithoutAdminSetsInheritedFence(t *testing.T) {
 		bed.command("put", "consul/app/hidden", "1", "--addr", writer.api).withEnv(writer.env).run().expect(t, codeConflict, "has moved")
 	})
 }
+
+func TestCreateKeyspaceOfEndpointAfterRemoval(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		_, b := newServerAndConsulBed(t, bed)
+		b.run("keyspace rm consul --yes")
+		const create, note = "keyspace create consul --mode strong --quota 64MiB", "already existed"
+		if r := b.run(create); strings.Contains(r.stderr, note) {
+			t.Errorf("the first creation prints %s", r.stderr)
+		}
+		b.run(create).expect(t, codeOK, note)
+	})
+}

@@ -39,6 +39,15 @@ type Keyspace struct {
 	similar             string // another keyspace with almost the same name
 }
 
+// HasStrong reports whether the node lists the strong keyspace name. Unlike [Lookup], it does not
+// count as the first use, at which an endpoint's keyspace is created.
+func HasStrong(ctx context.Context, c client.Cluster, name string) bool {
+	ctx, cancel := limit(ctx)
+	defer cancel()
+	infos, _ := c.Keyspaces(ctx) // a failure omits the note
+	return slices.ContainsFunc(infos, func(info client.KeyspaceInfo) bool { return info.Name == name && info.Mode == client.StrongMode })
+}
+
 // Lookup describes the keyspace name, which other nodes may store.
 func Lookup(ctx context.Context, c client.Cluster, name string) Keyspace {
 	ctx, cancel := limit(ctx)
