@@ -387,28 +387,55 @@ func TestMoveBackSurvivesRemoval(t *testing.T) {
 	}
 }
 
-// An agent that has missed a move back still has the mount when it creates the keyspace.
+func (a *agent) callStrong(c *client.StrongCall) client.StrongReply {
+	a.t.Helper()
+	reply, err := a.Node.StrongCall(a.t.Context(), DefaultKeyspace, c)
+	wantError(a.t, err, nil, "")
+	return reply
+}
+
+// liftFence deletes the fence of app/, but not its mount.
+func (a *agent) liftFence() {
+	a.t.Helper()
+	const fence = program.FenceKey + "app/"
+	steps := []program.Step{{Op: program.OpSet, Key: fence, LockIndex: program.FenceMark}, {Op: program.OpDelete, Key: fence}}
+	a.callStrong(&client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: steps}})
+}
+
+// compact discards the history of the strong keyspace.
+func (a *agent) compact() {
+	a.t.Helper()
+	a.callStrong(&client.StrongCall{Kind: client.CallCompact, Revision: a.callStrong(&client.StrongCall{Kind: client.CallStatus}).Revision})
+}
+
+// A server that has missed a move back still has the mount when a client creates the keyspace.
 func TestCreationKeepsReturnedPrefixOpen(t *testing.T) {
 	for _, compacted := range []bool{false, true} {
 		t.Run(fmt.Sprint("compacted=", compacted), func(t *testing.T) {
 			onThreeAgents(t, func(t *testing.T, _ *nodetest.Cluster, s1, a1, _ *agent) {
-				call := func(c *client.StrongCall) uint64 {
-					t.Helper()
-					reply, err := s1.Node.StrongCall(t.Context(), DefaultKeyspace, c)
-					wantError(t, err, nil, "")
-					return reply.Revision
-				}
 				s1.mustMove("app/")
-				const fence = program.FenceKey + "app/"
-				steps := []program.Step{{Op: program.OpSet, Key: fence, LockIndex: program.FenceMark}, {Op: program.OpDelete, Key: fence}}
-				call(&client.StrongCall{Kind: client.CallProgram, Program: &program.Program{Steps: steps}})
+				s1.liftFence()
 				if compacted { // only this key shows that the prefix is in use
 					wantError(t, s1.putNatively(DefaultKeyspace, "app/a", "1"), nil, "")
-					call(&client.StrongCall{Kind: client.CallCompact, Revision: call(&client.StrongCall{Kind: client.CallStatus})})
+					s1.compact()
 				}
 				a1.recreate()
+				_, err := a1.Node.StartEpoch(t.Context(), client.KeyspaceSpec{Name: DefaultKeyspace, Mode: client.StrongMode}, client.EpochOptions{})
+				wantError(t, err, nil, "")
 				wantError(t, s1.putNatively(DefaultKeyspace, "app/a", "2"), nil, "")
 			})
 		})
 	}
+}
+
+// A restore that finds the keyspace must not overtake the call that is still creating it.
+func TestEpochSetsMissingFence(t *testing.T) {
+	onThreeAgents(t, func(t *testing.T, _ *nodetest.Cluster, s1, a1, _ *agent) {
+		s1.mustMove("app/")
+		s1.liftFence()
+		s1.compact() // the keyspace now looks as it does just before it inherits the fence
+		_, err := a1.Node.StartEpoch(t.Context(), client.KeyspaceSpec{Name: DefaultKeyspace, Mode: client.StrongMode}, client.EpochOptions{})
+		wantError(t, err, nil, "")
+		wantError(t, s1.putNatively(DefaultKeyspace, "app/a", "1"), client.ErrFrozen, "has moved")
+	})
 }

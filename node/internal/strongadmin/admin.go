@@ -37,7 +37,7 @@ type Config struct {
 	Stopped   <-chan struct{}  // closed when the node starts to shut down
 	Now       func() time.Time // the node's wall clock
 	Logger    *slog.Logger
-	// Prepare completes a keyspace that this server has created. A repeated Create calls it again.
+	// Prepare completes a keyspace that this server has created. It may be called again later, or concurrently.
 	Prepare func(ctx context.Context, name string) error
 }
 

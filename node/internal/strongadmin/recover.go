@@ -176,7 +176,7 @@ func (a *Admin) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clie
 	if err := system.CheckUserName(spec.Name); err != nil {
 		return 0, err
 	}
-	creates := !a.cfg.Strong.Exists(spec.Name)
+	exists := a.cfg.Strong.Exists(spec.Name)
 	mustNotBeEventual := spec.Name
 	if o.Shadow {
 		mustNotBeEventual = ""
@@ -199,6 +199,13 @@ func (a *Admin) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clie
 		if floor = estimate.Value; o.DryRun {
 			return nil
 		}
+		// Prepare relies on the history, which the epoch discards. Another call may have only just
+		// created the keyspace, and not have prepared it yet.
+		if exists {
+			if err := a.cfg.Prepare(ctx, spec.Name); err != nil {
+				return err
+			}
+		}
 		e, err := h.StartEpoch(ctx, hostSpec(spec), r)
 		if err == nil {
 			floor = e.Keyspace.Floor.Value
@@ -212,8 +219,7 @@ func (a *Admin) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o clie
 	if err != nil || o.DryRun {
 		return floor, err
 	}
-	// Prepare relies on the history, which the epoch of an existing keyspace discards.
-	if err := a.announce(ctx, spec.Name, creates); err != nil {
+	if err := a.announce(ctx, spec.Name, !exists); err != nil {
 		return 0, err
 	}
 	return floor, nil
