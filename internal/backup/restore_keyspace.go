@@ -103,6 +103,9 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	if k.target, err = c.Open(ctx, k.report.Name); err != nil {
 		return err
 	}
+	if !k.opts.DryRun {
+		k.target.AwaitFences(ctx)
+	}
 	if k.startsEpoch() && !k.opts.DryRun {
 		if k.report.Floor, err = k.startEpoch(ctx, false); err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
@@ -14,8 +15,8 @@ import (
 // unfencedTimeout limits the delay that Unfenced adds to a command.
 const unfencedTimeout = 2 * time.Second
 
-// Unfenced returns the mounts of t that overlap t.Prefix and have no fence. The removal of a strong
-// keyspace leaves such mounts, which no command follows. It returns none if it cannot find out.
+// Unfenced returns the mounts of t that overlap t.Prefix and have no fence. A recreated strong keyspace
+// may fail to inherit one, and no command follows such a mount. Unfenced returns none if it cannot find out.
 func (t *Target) Unfenced(ctx context.Context) (mounts []consulmount.Mount) {
 	if t.Strong == nil {
 		return nil
@@ -36,6 +37,14 @@ func (t *Target) Unfenced(ctx context.Context) (mounts []consulmount.Mount) {
 		}
 	}
 	return mounts
+}
+
+// AwaitFences completes the creation of t if that may still be setting its fences. A failure leaves
+// the mounts unfenced, which the caller has to report in any case.
+func (t *Target) AwaitFences(ctx context.Context) {
+	if len(t.Unfenced(ctx)) > 0 {
+		_ = t.Create(ctx, client.KeyspaceSpec{Name: t.Name(), Mode: client.StrongMode})
+	}
 }
 
 // DescribeUnfenced says what is wrong with a result of [Target.Unfenced], and how to repair it.

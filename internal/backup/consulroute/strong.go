@@ -39,7 +39,7 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 		}
 	}
 	for _, m := range t.Unfenced(ctx) {
-		if !slices.ContainsFunc(r.saved.moved(), isAt(m)) { // r.mount has handled the saved mounts
+		if !r.fences.Protect(m.Prefix) && !slices.ContainsFunc(r.saved.moved(), isAt(m)) { // r.mount has handled the saved mounts
 			t.Conn.Notef("warning: Consul's clients will not see any keys that this writes under %q, and you may have to delete those before the following repair: %s", m.Prefix, bulk.DescribeUnfenced(m))
 		}
 	}

@@ -514,7 +514,8 @@ func TestRepairOfBothKeyspacesFollowsPrefixAfterRemoval(t *testing.T) {
 				server.run("restore "+backup+" --dry-run --wins present").expect(t, codeOK, `skipped the keys under "app/"`)
 				for _, flags := range []string{" --dry-run", ""} {
 					r := server.run(command + flags)
-					if r.expect(t, codeOK, adopted); strings.Contains(r.stderr, "dropped the Consul flags") {
+					r.expect(t, codeOK, adopted)
+					if strings.Contains(r.stderr, "dropped the Consul flags") {
 						t.Errorf("%s%s: %s", command, flags, r.stderr)
 					}
 				}
@@ -577,4 +578,33 @@ func TestCreateKeyspaceOfEndpointAfterRemoval(t *testing.T) {
 		}
 		b.run(create).expect(t, codeOK, note)
 	})
+}
+
+// A repair that finds the keyspace must not overtake the call that is still creating it.
+func TestFileRepairsAwaitInheritedFence(t *testing.T) {
+	for _, command := range []string{"restore BACKUP --wins backup --no-epoch", "import --all EXPORT", "import consul EXPORT"} {
+		t.Run(command, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b, backup := newConsulBed(t, bed, "host-1"), filepath.Join(t.TempDir(), "backup")
+				b.run("keyspace create consul --mode strong --quota 64MiB --own-log")
+				b.write("app/a=old:2")
+				b.run("backup " + backup)
+				export := writeFile(t, b.run("export --all").stdout)
+				b.move(true)
+				b.write("app/a=new:7")
+				b.dropFence()
+				// Without its history, the keyspace looks as it does just before it inherits the fence.
+				conn := bulk.Conn{Caller: bed.dial(b.api, "")}
+				status, err := conn.StrongCall(t.Context(), "consul", &client.StrongCall{Kind: client.CallStatus})
+				if err == nil {
+					_, err = conn.StrongCall(t.Context(), "consul", &client.StrongCall{Kind: client.CallCompact, Revision: status.Revision})
+				}
+				if err != nil {
+					t.Fatal(err)
+				}
+				b.run(strings.NewReplacer("BACKUP", backup, "EXPORT", export).Replace(command))
+				b.want("app/a=old:2")
+			})
+		})
+	}
 }

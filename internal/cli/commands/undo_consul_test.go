@@ -801,7 +801,7 @@ func TestRepairsWarnOfUnfencedPrefix(t *testing.T) {
 		saved := writeFile(t, b.run("export config").stdout)
 		wantNoWarning("export consul")
 		b.dropFence()
-		b.run("restore --wins missing "+backup).expect(t, codeOK, "2 keys put", "will not see", warning)
+		b.run("restore --wins missing --no-epoch "+backup).expect(t, codeOK, "2 keys put", "will not see", warning)
 		b.run("del --prefix consul/app/ --yes")
 		since := b.now()
 		b.write("app/a app/b=2:5")

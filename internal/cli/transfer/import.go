@@ -118,6 +118,9 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 	if f.expired > 0 {
 		t.Notef("skipped values whose expiry time has passed: %s", display.Thousands(f.expired))
 	}
+	if !o.DryRun {
+		c.AwaitFences(ctx)
+	}
 	route, err := f.route(ctx, c, o.DryRun, o.Prune)
 	if err != nil {
 		return Result{}, fmt.Errorf("import: %w", err)
