@@ -130,6 +130,10 @@ func (n *Node) CreateKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 	return n.router.ForApplication(n.createKeyspace(ctx, spec))
 }
 
+// createSyncTimeout is how long a node that has just started waits to learn of the servers and the
+// existing keyspaces, before it creates a strong keyspace.
+const createSyncTimeout = time.Second
+
 // createKeyspace implements CreateKeyspace. Its errors name CLI flags, which
 // CreateKeyspace then replaces with Config fields.
 func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) error {
@@ -151,6 +155,9 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 			return setting.Errorf("%w: this server has no cluster to join and was not configured to bootstrap one: "+
 				"set %s to %s for a single server, or set %s to an existing cluster", client.ErrNoQuorum, setting.BootstrapServers, n.cfg.Name, setting.Join)
 		}
+		syncing, cancel := context.WithTimeout(ctx, createSyncTimeout)
+		_ = n.replicas.AwaitDiscovery(syncing, spec.Name) // Create explains a lack of servers better
+		cancel()
 		return n.admin.Create(ctx, spec)
 	}
 	return fmt.Errorf("%w: invalid keyspace mode %q: use eventual or strong", client.ErrBadRequest, spec.Mode)
