@@ -19,6 +19,7 @@ const (
 	codeConflict    = 4
 	codeUnavailable = 5
 	codeDenied      = 6
+	codeTimeout     = 124
 )
 
 // A result is the exit code and the output of a command.

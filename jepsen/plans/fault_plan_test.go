@@ -41,6 +41,7 @@ var fixedPlans = map[string]string{
 	"a boot into an untried push":          "open servers=1 agents=1 workloads=files reboot+lagging+unloadable+whole",
 	"pushes across change-overs":           "open servers=1 agents=1 workloads=files push+change-over push+staged+unloadable+change-over",
 	"drain a host with a full disk":        "open servers=1 agents=1 workloads=dns drain+agent+restart",
+	"a stop on a hung disk":                "open servers=1 agents=0 fault/hung-disk:8+overlap upgrade",
 	"DNS on a full and a hung disk":        "open servers=1 agents=1 workloads=dns,keys,sets,batches fault/full-disk+agent+restart+long fault/hung-disk+agent+long",
 	"restarts without space or memory":     "open servers=1 agents=1 workloads=dns fault/low-disk+agent+restart fault/memory-limit+agent+restart",
 	"DNS beside a refused clock":           "open servers=1 agents=2 workloads=dns fault/wrong-clock+agent+restart+long",

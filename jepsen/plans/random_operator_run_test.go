@@ -458,11 +458,14 @@ func (r *operatorRun) dial(addr, accessToken string) *client.Client {
 func (r *operatorRun) stop(n *managedNode) {
 	r.notef("stop %s", n.name)
 	r.load.burst()
-	full := n.diskFull()
+	full, hung := n.diskFull(), n.disk().Hung()
 	r.interrupt(n)
-	if full { // it reports the writes that it could not store
+	switch {
+	case hung && n.agent.Code() == codeTimeout: // the end of a real process would also end its pending writes
+		r.kill(n)
+	case full: // it reports the writes that it could not store
 		r.oracle.Crash(n.name, time.Now())
-	} else if n.agent.Code() != codeOK {
+	case n.agent.Code() != codeOK:
 		r.failf(operator.Stuck, "%s exits with code %d after SIGTERM: %s", n.name, n.agent.Code(), lastLines(n.agent.stderr.String(), 1))
 	}
 }
