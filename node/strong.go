@@ -130,8 +130,8 @@ func (n *Node) CreateKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 	return n.router.ForApplication(n.createKeyspace(ctx, spec))
 }
 
-// createSyncTimeout is how long a node that has just started waits to learn of the servers and the
-// existing keyspaces, before it creates a strong keyspace.
+// createSyncTimeout limits how long the creation of a strong keyspace waits for the node's initial
+// sync, which provides the servers and the existing keyspaces.
 const createSyncTimeout = time.Second
 
 // createKeyspace implements CreateKeyspace. Its errors name CLI flags, which
@@ -155,8 +155,12 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 			return setting.Errorf("%w: this server has no cluster to join and was not configured to bootstrap one: "+
 				"set %s to %s for a single server, or set %s to an existing cluster", client.ErrNoQuorum, setting.BootstrapServers, n.cfg.Name, setting.Join)
 		}
-		syncing, cancel := context.WithTimeout(ctx, createSyncTimeout)
-		_ = n.replicas.AwaitDiscovery(syncing, spec.Name) // Create explains a lack of servers better
+		timeout := createSyncTimeout
+		if deadline, ok := ctx.Deadline(); ok {
+			timeout = min(timeout, time.Until(deadline)/4)
+		}
+		syncing, cancel := context.WithTimeout(ctx, timeout)
+		_ = n.replicas.AwaitDiscovery(syncing, spec.Name) // after a timeout, Create reports why no server is reachable
 		cancel()
 		return n.admin.Create(ctx, spec)
 	}

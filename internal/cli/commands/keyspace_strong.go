@@ -96,12 +96,7 @@ func (a *app) keyspaceCreateCommand() *cobra.Command {
 				settings.Order = &o
 			}
 			return a.withNode(cmd.Context(), func(ctx context.Context, c remote.Node) error {
-				var existed bool
-				if spec.Mode == modeStrong {
-					existed = notes.HasStrong(ctx, c, spec.Name)
-				} else {
-					existed = notes.Lookup(ctx, c, spec.Name).Mode == spec.Mode
-				}
+				existed := notes.Exists(ctx, c, spec.Name, spec.Mode)
 				if err := c.CreateKeyspace(ctx, spec); err != nil {
 					return fmt.Errorf("keyspace create: %w", err)
 				}

@@ -36,13 +36,25 @@ func TestOutageNamesTheServers(t *testing.T) {
 	})
 }
 
+func TestCreateAtNewAgentFindsExistingKeyspace(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := bed.startServer("s1")
+		bed.must("keyspace", "create", "jobs", "--mode", "strong", "--timeout", "1m", "--addr", s.http)
+		a := bed.newAgent("a1", s.bind).start()
+		bed.meshkv("keyspace", "create", "jobs", "--mode", "strong", "--addr", a.http).expect(t, codeOK, "already existed")
+	})
+}
+
 func TestOnlyAClusterWithoutServersAdvisesBootstrap(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		create := func(a *testAgent) result {
 			return bed.meshkv("keyspace", "create", "jobs", "--mode", "strong", "--addr", a.http)
 		}
 		wantResult(t, create(bed.newAgent("alone").start()), codeUnavailable, "--bootstrap-servers")
-		wantResult(t, create(bed.newAgent("new", bed.deadAddr()).start()), codeUnavailable, "has not joined its cluster yet")
+		unjoined := bed.newAgent("new", bed.deadAddr()).start()
+		wantResult(t, create(unjoined), codeUnavailable, "has not joined its cluster yet")
+		hasty := bed.meshkv("keyspace", "create", "jobs", "--mode", "strong", "--timeout", "500ms", "--addr", unjoined.http)
+		wantResult(t, hasty, codeUnavailable, "has not joined its cluster yet")
 	})
 }
 

@@ -39,13 +39,16 @@ type Keyspace struct {
 	similar             string // another keyspace with almost the same name
 }
 
-// HasStrong reports whether the node lists the strong keyspace name. Unlike [Lookup], it does not
-// count as the first use, at which an endpoint's keyspace is created.
-func HasStrong(ctx context.Context, c client.Cluster, name string) bool {
-	ctx, cancel := limit(ctx)
+// Exists reports whether the node knows a keyspace with the name and mode. Unlike [Lookup], it does
+// not count as the first use, at which an endpoint's keyspace is created.
+func Exists(ctx context.Context, c remote.Node, name, mode string) bool {
+	limited, cancel := limit(ctx)
 	defer cancel()
-	infos, _ := c.Keyspaces(ctx) // a failure omits the note
-	return slices.ContainsFunc(infos, func(info client.KeyspaceInfo) bool { return info.Name == name && info.Mode == client.StrongMode })
+	if _, err := c.Settings(limited, name); !errors.Is(err, client.ErrNeedsEventual) { // no endpoint has that name
+		return Lookup(ctx, c, name).Mode == mode
+	}
+	infos, _ := c.Keyspaces(limited) // a failure omits the note
+	return slices.ContainsFunc(infos, func(info client.KeyspaceInfo) bool { return info.Name == name && info.Mode == mode })
 }
 
 // Lookup describes the keyspace name, which other nodes may store.
