@@ -461,7 +461,7 @@ func (r *operatorRun) stop(n *managedNode) {
 	full, hung := n.diskFull(), n.disk().Hung()
 	r.interrupt(n)
 	switch {
-	case hung && n.agent.Code() == codeTimeout: // the end of a real process would also end its pending writes
+	case hung && n.agent.Code() == codeTimeout: // unlike a real process, the agent keeps the data directory locked after this exit
 		r.kill(n)
 	case full: // it reports the writes that it could not store
 		r.oracle.Crash(n.name, time.Now())

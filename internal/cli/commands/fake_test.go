@@ -139,3 +139,7 @@ func fakeRun(t *testing.T, n remote.Node, stdin string, args ...string) result {
 func (n *fakeNode) Call(context.Context, *client.Call) (client.Reply, error) {
 	return client.Reply{}, client.ErrBadRequest
 }
+
+func (*fakeNode) Settings(context.Context, string) (client.KeyspaceSettings, error) {
+	return client.KeyspaceSettings{}, client.ErrNotFound
+}

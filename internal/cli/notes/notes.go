@@ -44,7 +44,9 @@ type Keyspace struct {
 func Exists(ctx context.Context, c remote.Node, name, mode string) bool {
 	limited, cancel := limit(ctx)
 	defer cancel()
-	if _, err := c.Settings(limited, name); !errors.Is(err, client.ErrNeedsEventual) { // no endpoint has that name
+	// Settings rejects a strong keyspace, even one that an endpoint has not created yet. Lookup is safe
+	// for other names, and waits for the initial sync.
+	if _, err := c.Settings(limited, name); err == nil || errors.Is(err, client.ErrNotFound) {
 		return Lookup(ctx, c, name).Mode == mode
 	}
 	infos, _ := c.Keyspaces(limited) // a failure omits the note
