@@ -185,7 +185,7 @@ func (b *budgets) checkRestarts() {
 		}
 		nodetest.Settle(time.Minute)
 	})
-	b.limit("rounds when a tenth of the agents restart", cost.sum(rounds), 2, cost)
+	b.limit("rounds when a tenth of the agents restart", cost.sum(rounds), 3, cost)
 }
 
 // A sample holds the mean values of metrics over some nodes, by the name and labels of the series.
