@@ -239,6 +239,11 @@ func TestNotes(t *testing.T) {
 		if r := bed.line("del config/none --show-token").run(); strings.Contains(r.stderr, "meshkv") {
 			t.Errorf("stderr has more than the consistency token: %+v", r)
 		}
+		bed.line("watch awaited").start()
+		nodetest.Settle(time.Second)
+		if r := bed.line("keyspace create awaited").run(); r.code != codeOK || r.stderr != "" {
+			t.Errorf("creating a keyspace that was only watched: got %+v, want no note", r)
+		}
 		hold := bed.line("hold config/site held").start()
 		hold.stdout.await(t, "is held")
 		wantResult(t, hold.interrupt(), codeInterrupted, "replaced the value of config/site")

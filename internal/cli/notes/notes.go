@@ -39,17 +39,17 @@ type Keyspace struct {
 	similar             string // another keyspace with almost the same name
 }
 
-// Exists reports whether the node knows a keyspace with the name and mode. Unlike [Lookup], it does
-// not count as the first use, at which an endpoint's keyspace is created.
+// Exists reports whether the node knows a keyspace with the name and mode. Unlike [Lookup], it is
+// false for a keyspace that has only been watched, and it does not count as the first use, at which
+// an endpoint's keyspace is created.
 func Exists(ctx context.Context, c remote.Node, name, mode string) bool {
-	limited, cancel := limit(ctx)
+	ctx, cancel := limit(ctx)
 	defer cancel()
-	// Settings rejects a strong keyspace, even one that an endpoint has not created yet. Lookup is safe
-	// for other names, and waits for the initial sync.
-	if _, err := c.Settings(limited, name); err == nil || errors.Is(err, client.ErrNotFound) {
-		return Lookup(ctx, c, name).Mode == mode
+	// Settings waits for the initial sync, and finds an eventual keyspace even if the node has no replica.
+	if _, err := c.Settings(ctx, name); err == nil {
+		return mode == client.EventualMode
 	}
-	infos, _ := c.Keyspaces(limited) // a failure omits the note
+	infos, _ := c.Keyspaces(ctx) // a failure omits the note
 	return slices.ContainsFunc(infos, func(info client.KeyspaceInfo) bool { return info.Name == name && info.Mode == mode })
 }
 
