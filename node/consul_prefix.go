@@ -16,6 +16,9 @@ func (n *Node) moveConsulPrefix(ctx context.Context, c *client.Call) error {
 	if hasPrefix && prefix == "" {
 		return fmt.Errorf("%w: the Consul prefix is empty; use one such as app/", client.ErrBadRequest)
 	}
+	if err := n.replicas.AwaitDiscovery(ctx, c.Keyspace); err != nil {
+		return err
+	}
 	if n.strong.IsStrong(c.Keyspace) || c.Keyspace == strong {
 		return fmt.Errorf("%w: %s is strong; choose an eventual keyspace for the Consul prefix", client.ErrNeedsEventual, c.Keyspace)
 	}

@@ -3,11 +3,13 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -94,6 +96,28 @@ func TestNoKeyspace(t *testing.T) {
 		b := startInMemory(cluster, node.Config{Name: "b", Join: []string{a.Node.MeshAddr()}})
 		if _, err := openAt(t, b.Client(nil), "ks").Get(t.Context(), "key", nil); !errors.Is(err, client.ErrJoining) {
 			t.Errorf("node that has not reached a peer: got %v, want ErrJoining", err)
+		}
+	})
+}
+
+func TestNewNodeChangesSettingsOfStrongKeyspace(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := startServer(t, cluster)
+		start := func(name string) *nodetest.Machine {
+			cluster.Net.SetDelay(testnet.Route{From: s.Name(), To: name}, 50*time.Millisecond)
+			return startInMemory(cluster, node.Config{Name: name, Join: []string{s.Node.MeshAddr()}})
+		}
+		ctx := t.Context()
+		if _, err := start("a1").Node.ChangeSettings(ctx, "strong", client.SettingsChange{MaxKeys: new(int64(9))}); !errors.Is(err, client.ErrNeedsEventual) {
+			t.Errorf("limit the keys: got %v, want ErrNeedsEventual", err)
+		}
+		if _, err := start("a2").Node.ChangeSettings(ctx, "strong", client.SettingsChange{History: new("1h")}); err != nil {
+			t.Errorf("set the history: %v", err)
+		}
+		move := &client.Call{Op: client.OpMoveConsulPrefix, Keyspace: "strong", Key: "consul/app/"}
+		if _, err := start("a3").Client(nil).Call(ctx, move); err == nil || !strings.Contains(err.Error(), "choose an eventual keyspace") {
+			t.Errorf("move a Consul prefix: got %v, want a refusal before the move starts", err)
 		}
 	})
 }

@@ -142,6 +142,9 @@ func (n *Node) createKeyspace(ctx context.Context, spec client.KeyspaceSpec) err
 	}
 	switch spec.Mode {
 	case "", "eventual":
+		if err := n.replicas.AwaitDiscovery(ctx, spec.Name); err != nil {
+			return err
+		}
 		if n.strong.IsStrong(spec.Name) {
 			return fmt.Errorf("%w: keyspace %s is strong: choose another name, or export its keys and then remove it, which deletes them on all nodes", client.ErrConflict, spec.Name)
 		}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+	"github.com/meshkv/meshkv/internal/testutil/testnet"
 )
 
 func TestOutageNamesTheServers(t *testing.T) {
@@ -36,13 +37,31 @@ func TestOutageNamesTheServers(t *testing.T) {
 	})
 }
 
-func TestCreateAtNewAgentFindsExistingKeyspace(t *testing.T) {
-	runTestbed(t, func(t *testing.T, bed *testbed) {
-		s := bed.startServer("s1")
-		bed.must("keyspace", "create", "jobs", "--mode", "strong", "--timeout", "1m", "--addr", s.http)
-		a := bed.newAgent("a1", s.bind).start()
-		bed.meshkv("keyspace", "create", "jobs", "--mode", "strong", "--addr", a.http).expect(t, codeOK, "already existed")
-	})
+func TestNewAgentFindsExistingKeyspaces(t *testing.T) {
+	for _, c := range []struct {
+		line string
+		code int
+		want string
+	}{
+		{"keyspace create jobs --mode strong", codeOK, "already existed"},
+		{"keyspace create config", codeOK, "already existed"},
+		{"keyspace create jobs", codeConflict, "is strong"},
+		{"keyspace join jobs", codeOK, ""},
+	} {
+		t.Run(c.line, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				s := bed.startServer("s1")
+				bed.must("keyspace", "create", "jobs", "--mode", "strong", "--timeout", "1m", "--addr", s.http)
+				bed.must("keyspace", "create", "config", "--addr", s.http)
+				a := bed.newAgent("a1", s.bind)
+				bed.cluster.Net.SetDelay(testnet.Route{From: s.sys.machine.Name(), To: a.sys.machine.Name()}, 50*time.Millisecond)
+				a.start()
+				bed.meshkv(append(strings.Fields(c.line), "--addr", a.http)...).expect(t, c.code, c.want)
+				bed.must("put", "jobs/a", "1", "--addr", a.http)
+				bed.must("get", "jobs/a", "--addr", s.http)
+			})
+		})
+	}
 }
 
 func TestOnlyAClusterWithoutServersAdvisesBootstrap(t *testing.T) {

@@ -80,7 +80,7 @@ func (s *Set) Discover(name string) bool {
 
 // AwaitDiscovery waits until this node knows whether the named keyspace exists.
 func (s *Set) AwaitDiscovery(ctx context.Context, name string) error {
-	if s.Discover(name) || s.KnowsKeyspaces() {
+	if s.Discover(name) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)

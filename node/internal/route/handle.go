@@ -18,12 +18,13 @@ func (r *Router) Keyspace(name string) (client.Keyspace, error) {
 		return nil, err
 	}
 	set := r.cfg.Replicas
+	knowsAll := set.KnowsKeyspaces() // first, so that Discover applies the entries of a sync that has just finished
 	known := set.Discover(base)
 	if shadowed {
 		return r.Lookup(name)
 	}
 	h := newHandle(target{router: r, name: name, strong: r.cfg.Strong.IsStrong(name)})
-	if !h.target.strong && set.Wants(name) && name != client.ServicesKeyspace && (known || set.KnowsKeyspaces()) { // if the node cannot tell yet whether the keyspace exists, the handle's first call opens it
+	if !h.target.strong && set.Wants(name) && name != client.ServicesKeyspace && (known || knowsAll) { // if the node cannot tell yet whether the keyspace exists, the handle's first call opens it
 		replica, err := set.Open(name)
 		if err != nil {
 			return nil, r.ForApplication(err)
