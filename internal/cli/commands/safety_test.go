@@ -217,6 +217,7 @@ func TestNotes(t *testing.T) {
 			{nil, "keyspace set config --max-keys 99", ""},
 			{nil, "keyspace thaw config", "was not frozen"},
 			{nil, "keyspace set hosts --history 1h", "older than 1h can no longer be undone"},
+			{nil, "keyspace set jobs --history 2h", "jobs keeps its history for 2h; older changes cannot be undone"},
 			{nil, "keyspace set hosts --history 0", "is being erased"},
 			{[]string{"put scratch/a 1"}, "keyspace rm scratch --yes -o raw", "had 1 key\nmeshkv: 'meshkv keyspace restore scratch' can undo this"},
 			{[]string{"put lonely/a 1"}, "keyspace leave lonely --force", "had 1 key; because of --force"},

@@ -143,6 +143,8 @@ func (k Keyspace) Changed(change client.SettingsChange, after client.KeyspaceSet
 	case change.History != nil && after.HistoryRetention() == 0:
 		return fmt.Sprintf("the history of %s is being erased; no earlier or later change can be undone", k.Name)
 	case !k.Exists:
+	case change.History != nil && k.Mode == client.StrongMode: // the previous period may have been the servers' default, which k lacks
+		return fmt.Sprintf("%s keeps its history for %s; older changes cannot be undone", k.Name, *change.History)
 	case change.History != nil && after.HistoryRetention() < k.Settings.HistoryRetention():
 		return fmt.Sprintf("the history of %s is shorter now; changes older than %s can no longer be undone", k.Name, *change.History)
 	case change.Frozen != nil && !*change.Frozen && !k.Settings.Frozen:
