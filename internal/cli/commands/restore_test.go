@@ -473,6 +473,7 @@ func TestBackupAndRestoreWarnAtNodeThatIsNotReady(t *testing.T) {
 		nodetest.Settle(time.Minute)
 		fresh.expect("restore --wins missing "+file, codeUnavailable, "cannot tell which keys of ks are missing")
 		fresh.do("put ks/other 1")
+		fresh.expect("export ks", codeOK, "not ready, so the export of ks may lack keys")
 		fresh.expect("restore --wins missing "+file, codeUnavailable, "cannot tell which keys of ks are missing")
 	})
 }
