@@ -132,7 +132,7 @@ func (n *Node) changeSettings(ctx context.Context, name string, change client.Se
 	return n.replicas.ChangeSettings(ctx, name, &change)
 }
 
-// checkHasSettings returns an error if the keyspace is strong.
+// checkHasSettings returns an error for a strong keyspace, which has no settings except its history.
 func (n *Node) checkHasSettings(name string) error {
 	if n.strong.IsStrong(name) {
 		return fmt.Errorf("%w: %s is strong, and strong keyspaces have no settings except their history; set its quota when you create it, and use transactions to validate writes", client.ErrNeedsEventual, name)
