@@ -46,20 +46,14 @@ func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 	return infos, nil
 }
 
-// discoverKeyspace validates the name of a user's keyspace, and waits until the node knows whether
-// the keyspace exists. Opening a replica earlier could divert writes from a strong keyspace.
-func (n *Node) discoverKeyspace(ctx context.Context, name string) error {
-	if err := system.CheckUserName(name); err != nil {
-		return err
-	}
-	return n.replicas.AwaitDiscovery(ctx, name)
-}
-
 // JoinKeyspace makes this node replicate a keyspace, also after restarts. The new replica
 // accepts writes at once. Reads are forwarded to another replica until its initial sync
 // is complete. A node that has just started first waits to learn whether the keyspace exists.
 func (n *Node) JoinKeyspace(ctx context.Context, name string) error {
-	if err := n.discoverKeyspace(ctx, name); err != nil {
+	if err := system.CheckUserName(name); err != nil {
+		return err
+	}
+	if err := n.replicas.AwaitDiscovery(ctx, name); err != nil { // an early replica would divert writes from a strong keyspace
 		return err
 	}
 	failpoint.Hit("node.join.before-record")
@@ -90,7 +84,7 @@ func (n *Node) LeaveKeyspace(ctx context.Context, name string, force bool) error
 
 // Settings implements client.KeyspaceOperator.
 func (n *Node) Settings(ctx context.Context, name string) (client.KeyspaceSettings, error) {
-	if err := n.discoverKeyspace(ctx, name); err != nil {
+	if err := n.replicas.AwaitDiscovery(ctx, name); err != nil {
 		return client.KeyspaceSettings{}, err
 	}
 	if err := n.checkHasSettings(name); err != nil {
@@ -116,7 +110,7 @@ func (n *Node) changeSettings(ctx context.Context, name string, change client.Se
 	if err := system.CheckSettings(&change); err != nil {
 		return s, err
 	}
-	if err := n.discoverKeyspace(ctx, name); err != nil {
+	if err := n.replicas.AwaitDiscovery(ctx, name); err != nil {
 		return s, err
 	}
 	if id, strong := n.history.StrongID(name); strong && change.History != nil && change == (client.SettingsChange{History: change.History}) {
@@ -132,8 +126,12 @@ func (n *Node) changeSettings(ctx context.Context, name string, change client.Se
 	return n.replicas.ChangeSettings(ctx, name, &change)
 }
 
-// checkHasSettings returns an error for a strong keyspace, which has no settings except its history.
+// checkHasSettings returns an error if the keyspace is a system keyspace or a strong
+// keyspace. Neither kind has settings.
 func (n *Node) checkHasSettings(name string) error {
+	if err := system.CheckUserName(name); err != nil {
+		return err
+	}
 	if n.strong.IsStrong(name) {
 		return fmt.Errorf("%w: %s is strong, and strong keyspaces have no settings except their history; set its quota when you create it, and use transactions to validate writes", client.ErrNeedsEventual, name)
 	}
