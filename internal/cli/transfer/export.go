@@ -124,7 +124,7 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 		return fmt.Errorf("export: %w", err)
 	}
 	if c.Strong == nil && !st.Ready {
-		t.Notef("warning: the node is not ready, so the export of %s may lack keys and recent writes: %s", name, display.Printable(strings.Join(st.NotReady, ", ")))
+		t.Notef("warning: the node is not ready, so the export of %s may lack keys and recent writes; 'meshkv doctor' shows why", name)
 	}
 	head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
 	keys := c.Keys(ctx, revision)
