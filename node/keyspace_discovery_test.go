@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -118,6 +119,23 @@ func TestNewNodeChangesSettingsOfStrongKeyspace(t *testing.T) {
 		move := &client.Call{Op: client.OpMoveConsulPrefix, Keyspace: "strong", Key: "consul/app/"}
 		if _, err := start("a3").Client(nil).Call(ctx, move); err == nil || !strings.Contains(err.Error(), "choose an eventual keyspace") {
 			t.Errorf("move a Consul prefix: got %v, want a refusal before the move starts", err)
+		}
+	})
+}
+
+func TestNewNodeRejectsInvalidKeyspaceNameAtOnce(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		s := startServer(t, cluster)
+		cluster.Net.SetDelay(testnet.Route{From: s.Name(), To: "a"}, 50*time.Millisecond)
+		a := startInMemory(cluster, node.Config{Name: "a", Join: []string{s.Node.MeshAddr()}})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if _, err := a.Node.Settings(ctx, "a/b"); !errors.Is(err, client.ErrBadRequest) {
+			t.Errorf("Settings: got %v, want ErrBadRequest", err)
+		}
+		if _, err := a.Node.ChangeSettings(ctx, "a/b", client.SettingsChange{MaxKeys: new(int64(9))}); !errors.Is(err, client.ErrBadRequest) {
+			t.Errorf("ChangeSettings: got %v, want ErrBadRequest", err)
 		}
 	})
 }

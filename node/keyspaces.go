@@ -46,14 +46,20 @@ func (n *Node) Keyspaces(ctx context.Context) ([]client.KeyspaceInfo, error) {
 	return infos, nil
 }
 
+// discoverKeyspace validates the name of a user's keyspace, and waits until the node knows whether
+// the keyspace exists. A replica that is opened before then could divert writes from a strong keyspace.
+func discoverKeyspace(ctx context.Context, set *replicas.Set, name string) error {
+	if err := system.CheckUserName(name); err != nil {
+		return err
+	}
+	return set.AwaitDiscovery(ctx, name)
+}
+
 // JoinKeyspace makes this node replicate a keyspace, also after restarts. The new replica
 // accepts writes at once. Reads are forwarded to another replica until its initial sync
 // is complete. A node that has just started first waits to learn whether the keyspace exists.
 func (n *Node) JoinKeyspace(ctx context.Context, name string) error {
-	if err := system.CheckUserName(name); err != nil {
-		return err
-	}
-	if err := n.replicas.AwaitDiscovery(ctx, name); err != nil { // an early replica would divert writes from a strong keyspace
+	if err := discoverKeyspace(ctx, n.replicas, name); err != nil {
 		return err
 	}
 	failpoint.Hit("node.join.before-record")
@@ -84,7 +90,7 @@ func (n *Node) LeaveKeyspace(ctx context.Context, name string, force bool) error
 
 // Settings implements client.KeyspaceOperator.
 func (n *Node) Settings(ctx context.Context, name string) (client.KeyspaceSettings, error) {
-	if err := n.replicas.AwaitDiscovery(ctx, name); err != nil {
+	if err := discoverKeyspace(ctx, n.replicas, name); err != nil {
 		return client.KeyspaceSettings{}, err
 	}
 	if err := n.checkHasSettings(name); err != nil {
@@ -110,7 +116,7 @@ func (n *Node) changeSettings(ctx context.Context, name string, change client.Se
 	if err := system.CheckSettings(&change); err != nil {
 		return s, err
 	}
-	if err := n.replicas.AwaitDiscovery(ctx, name); err != nil {
+	if err := discoverKeyspace(ctx, n.replicas, name); err != nil {
 		return s, err
 	}
 	if id, strong := n.history.StrongID(name); strong && change.History != nil && change == (client.SettingsChange{History: change.History}) {
@@ -126,12 +132,8 @@ func (n *Node) changeSettings(ctx context.Context, name string, change client.Se
 	return n.replicas.ChangeSettings(ctx, name, &change)
 }
 
-// checkHasSettings returns an error if the keyspace is a system keyspace or a strong
-// keyspace. Neither kind has settings.
+// checkHasSettings returns an error for a strong keyspace, which has no settings except its history.
 func (n *Node) checkHasSettings(name string) error {
-	if err := system.CheckUserName(name); err != nil {
-		return err
-	}
 	if n.strong.IsStrong(name) {
 		return fmt.Errorf("%w: %s is strong, and strong keyspaces have no settings except their history; set its quota when you create it, and use transactions to validate writes", client.ErrNeedsEventual, name)
 	}
