@@ -10,6 +10,7 @@ import (
 
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 const (
@@ -99,7 +100,7 @@ func (f *memberFeed) identify(ctx context.Context, members []Member) ([]Member, 
 		return nil, err
 	}
 	if !status.Ready {
-		return nil, fmt.Errorf("%w: %s", ErrJoining, strings.Join(status.NotReady, "; "))
+		return nil, fmt.Errorf("%w: %s", ErrJoining, problem.WhyNotReady(status.NotReady))
 	}
 	if f.polled.Name == "" {
 		f.pause = 0

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/base/backoff"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // maxReadyPoll caps the delay between two status requests of WaitReady.
@@ -28,7 +28,7 @@ func (c *Client) WaitReady(ctx context.Context) error {
 		case err == nil && st.Ready:
 			return nil
 		case err == nil:
-			reason = strings.Join(st.NotReady, "; ")
+			reason = problem.WhyNotReady(st.NotReady)
 		case ctx.Err() != nil && reason != "": // ctx ended this poll; keep the reason that the node gave earlier
 		case ctx.Err() != nil, watchRetryable(err), errors.Is(err, ErrTimeout):
 			reason = err.Error()

@@ -18,6 +18,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
+	"github.com/meshkv/meshkv/internal/model/problem"
 	"github.com/meshkv/meshkv/trust"
 )
 
@@ -209,7 +210,7 @@ func checkReady(ctx context.Context, c *bulk.Conn, all []*keyspaceRestore) error
 	if err != nil || st.Ready {
 		return err
 	}
-	reasons := display.Printable(strings.Join(st.NotReady, ", "))
+	reasons := display.Printable(problem.WhyNotReady(st.NotReady))
 	for _, k := range all {
 		unheardOf := k.report.State == StateNew && len(st.Seeds) > 0 && len(st.Links) == 0
 		joining := slices.ContainsFunc(st.Keyspaces, func(ks client.KeyspaceStatus) bool { return ks.Name == k.report.Name && ks.Joining })

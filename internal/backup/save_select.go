@@ -42,7 +42,8 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 			return nil, err
 		}
 		incomplete := len(all) == 0 || missing() >= 0
-		if reasons := strings.Join(st.NotReady, ", "); !st.Ready && incomplete {
+		reasons := problem.WhyNotReady(st.NotReady)
+		if !st.Ready && incomplete {
 			return nil, &usererr.Error{Text: "the node is not ready, and does not know the cluster's keyspaces yet: " + reasons, Cause: client.ErrJoining}
 		} else if !st.Ready && len(only) == 0 {
 			c.Notef("the node is not ready, so the backup may lack keyspaces that only other nodes know: %s", display.Printable(reasons))
@@ -74,7 +75,7 @@ func (j *saveJob) selectKeyspaces(ctx context.Context) ([]client.KeyspaceInfo, e
 func warnIfNotReady(ctx context.Context, c *bulk.Conn) error {
 	st, err := c.Status(ctx)
 	if err == nil && !st.Ready {
-		c.Notef("warning: the node is not ready, so the backup may lack recent writes: %s", display.Printable(strings.Join(st.NotReady, ", ")))
+		c.Notef("warning: the node is not ready, so the backup may lack recent writes: %s", display.Printable(problem.WhyNotReady(st.NotReady)))
 	}
 	return err
 }

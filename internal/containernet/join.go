@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -15,6 +14,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/base/oserr"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 const (
@@ -145,7 +145,7 @@ func allocate(ctx context.Context, c client.Cluster, checkRange func(netip.Prefi
 	if status, err := c.Status(ctx); err != nil {
 		return t, err
 	} else if !status.Ready {
-		return t, fmt.Errorf("%w: %s", client.ErrJoining, strings.Join(status.NotReady, "; "))
+		return t, fmt.Errorf("%w: %s", client.ErrJoining, problem.WhyNotReady(status.NotReady))
 	}
 	p, err := readPool(ctx, c)
 	if err != nil {

@@ -229,6 +229,9 @@ func TestBrokenBackupLeavesNoFile(t *testing.T) {
 	if r := fakeRun(t, &listedNode{status: client.Status{NotReady: []string{"no seed"}}}, "", "backup", file); r.code != codeUnavailable || !strings.Contains(r.stderr, "no seed") {
 		t.Errorf("a node that knows no keyspaces yet: got %+v", r)
 	}
+	if r := fakeRun(t, &listedNode{}, "", "backup", file); r.code != codeUnavailable || !strings.Contains(r.stderr, "with admin permission") {
+		t.Errorf("a node that withholds why it is not ready: got %+v", r)
+	}
 	entries, err := os.ReadDir(dir)
 	if text, _ := os.ReadFile(file); err != nil || len(entries) != 1 || string(text) != "old backup" {
 		t.Errorf("the directory has %v, and the file %q", entries, text)

@@ -21,6 +21,7 @@ import (
 	"github.com/meshkv/meshkv/internal/cli/notes"
 	"github.com/meshkv/meshkv/internal/cli/remote"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 func (a *app) membersCommand() *cobra.Command {
@@ -265,7 +266,7 @@ func (a *app) pollWait(ctx context.Context, keyspace string, safeToStop bool) (u
 	case err != nil:
 		return unanswered(err), nil
 	case !st.Ready:
-		return unmet{text: "the node is not ready: " + strings.Join(st.NotReady, ", "), progress: bootstrapProgress(st), fix: askDoctor}, nil
+		return unmet{text: "the node is not ready: " + problem.WhyNotReady(st.NotReady), progress: bootstrapProgress(st), fix: askDoctor}, nil
 	case safeToStop && !st.SafeToStop:
 		why, err := whyUnsafe(st)
 		return unmet{text: why, fix: askDoctor}, err

@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // ExportOptions configure [Client.Export] and [Client.ExportAll].
@@ -124,7 +125,7 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 		return fmt.Errorf("export: %w", err)
 	}
 	if c.Strong == nil && !st.Ready {
-		t.Notef("warning: the node is not ready, so the export of %s may lack keys and recent writes; 'meshkv doctor' shows why", name)
+		t.Notef("warning: the node is not ready, so the export of %s may lack keys and recent writes: %s", name, display.Printable(problem.WhyNotReady(st.NotReady)))
 	}
 	head.Format, head.Keyspace, head.Node, head.At = exportFormat, name, st.Name, time.Now().UTC()
 	keys := c.Keys(ctx, revision)

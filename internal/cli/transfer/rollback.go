@@ -4,12 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/problem"
 )
 
 // RollbackOptions configure [Client.Rollback].
@@ -84,7 +84,7 @@ func requireInitialSync(ctx context.Context, c *bulk.Target, name string) error 
 func requireReady(ctx context.Context, c *bulk.Target) error {
 	st, err := c.Conn.Status(ctx)
 	if err == nil && !st.Ready {
-		err = &usererr.Error{Text: "the node is not ready: " + strings.Join(st.NotReady, ", "), Cause: client.ErrJoining}
+		err = &usererr.Error{Text: "the node is not ready: " + problem.WhyNotReady(st.NotReady), Cause: client.ErrJoining}
 	}
 	return err
 }
