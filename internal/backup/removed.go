@@ -47,7 +47,7 @@ type removedRestore struct {
 
 // RestoreRemoved restores a removed keyspace from the files that the nodes have kept of it.
 func RestoreRemoved(ctx context.Context, c *bulk.Conn, name string, o RemovedOptions) (*Report, error) {
-	o.Keyspaces = []string{name}
+	o.Keyspaces, o.removed = []string{name}, true
 	if err := o.validate(); err != nil {
 		return nil, err
 	}

@@ -484,3 +484,26 @@ func TestKeyspaceRemoveWarnsOfLocksThatItCannotReserve(t *testing.T) {
 		}
 	})
 }
+
+// The copy of a keyspace that a fast clock has removed is from the future once the clock is corrected.
+func TestKeyspaceRestoreAfterClockCorrection(t *testing.T) {
+	for name, tc := range map[string]struct{ meanwhile, restore, target string }{
+		"free name":    {"keyspace ls", "keyspace restore ks", "ks"},
+		"written name": {"put ks/b new", "keyspace restore ks --wins missing", "ks"},
+		"other name":   {"keyspace ls", "keyspace restore ks --as copy", "copy"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				server := shell{bed, bed.singleServer("s1")}
+				server.m.SkewClock(2 * time.Hour)
+				server.do("keyspace create ks --mode strong", "put ks/a old")
+				last := issueCounters(t, server.m.Node, "ks")
+				server.do("keyspace rm ks")
+				server.m.SkewClock(0)
+				server.do(tc.meanwhile, tc.restore)
+				server.expect("get "+tc.target+"/a", codeOK, "old")
+				issueCounters(t, server.m.Node, tc.target).mustExceed(t, "restored", last)
+			})
+		})
+	}
+}
