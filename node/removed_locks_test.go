@@ -90,6 +90,35 @@ func TestLocksOfRemovedKeyspaceStayReserved(t *testing.T) {
 	}
 }
 
+func TestReservationsEndAfterClockCorrection(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const ttl = time.Minute
+		ctx, m := t.Context(), cluster.Form(nodetest.Shape{Servers: 1})[0]
+		check := func(when string, want bool) {
+			t.Helper()
+			session := must(m.Node.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallGrant, TTL: ttl.Milliseconds()})).Session
+			for kind, try := range lockKinds {
+				if got, err := try(within(t, time.Second), m.Node, session, "held"); got != want {
+					t.Errorf("the %s lock %s: got %t, %v; want %t", kind, when, got, err, want)
+				}
+			}
+		}
+		cluster.CreateStrong("ks", 1)
+		m.SkewClock(2 * time.Hour)
+		check("before the removal", true)
+		mustRemove(t, m.Node, "ks")
+		nodetest.Settle(time.Second)
+		m.SkewClock(0)
+		cluster.CreateStrong("ks", 1)
+		check("after the correction", false)
+		nodetest.Settle(ttl - 10*time.Second)
+		check("within the TTL", false)
+		nodetest.Settle(15 * time.Second)
+		check("after the TTL", true)
+	})
+}
+
 func TestEveryRemovalReservesEarly(t *testing.T) {
 	for _, way := range []string{"remove", "erase"} {
 		for i := range 2 { // only one of the servers is a voter

@@ -35,8 +35,8 @@ func (b *Builder) AddBlock(pool string, first, size uint64, until time.Time) {
 }
 
 // BlockTable is like [Builder.Table] for the first MaxBlocks blocks.
-func (b *Builder) BlockTable() (t Table, end time.Time, omitted int) {
-	t = Table{blocksFormat}
+func (b *Builder) BlockTable(now time.Time) (t Table, end time.Time, omitted int) {
+	t = appendTime(Table{blocksFormat}, now.Unix())
 	var last int64
 	for _, e := range b.blocks[:min(len(b.blocks), MaxBlocks)] {
 		t = binary.BigEndian.AppendUint64(e.appendTo(t), e.first)
@@ -47,13 +47,12 @@ func (b *Builder) BlockTable() (t Table, end time.Time, omitted int) {
 }
 
 // BlocksOf returns the blocks of a pool that the tables still reserve, in ascending order and each once.
-func BlocksOf(tables []Table, pool string, now time.Time) (blocks []Block) {
+// The function clock returns the current time for a table.
+func BlocksOf(tables []Table, pool string, clock func(Table) time.Time) (blocks []Block) {
 	want := hash(Pool, pool)
-	for _, t := range tables {
-		if len(t) == 0 || t[0] != blocksFormat {
-			continue
-		}
-		for t = t[1:]; len(t) >= blockBytes; t = t[blockBytes:] {
+	for _, table := range tables {
+		now := clock(table)
+		for t := table.entries(blocksFormat); len(t) >= blockBytes; t = t[blockBytes:] {
 			if remaining := endOf(t).Sub(now); remaining > 0 && binary.BigEndian.Uint64(t) == want {
 				blocks = append(blocks, Block{binary.BigEndian.Uint64(t[entryBytes:]), binary.BigEndian.Uint64(t[entryBytes+8:]), remaining})
 			}

@@ -46,11 +46,13 @@ func IsEtcdContender(key string, session uint64) bool {
 }
 
 const (
-	// format is the first byte of a Table. Entries follow, sorted by hash. Each has the hash of its kind
-	// and name in 8 bytes, and its end in Unix seconds in 5 bytes, both big-endian. A table has no names,
-	// because every client can read it, and because an erasure must leave no key behind.
-	format     = 1
-	entryBytes = 13
+	// format is the first byte of a Table. The time of its creation follows, and then the entries, sorted by
+	// hash. Each has the hash of its kind and name in 8 bytes, and its end. Times are Unix seconds in 5 bytes,
+	// and all numbers are big-endian. A table has no names, because every client can read it, and because an
+	// erasure must leave no key behind.
+	format      = 1
+	headerBytes = 6
+	entryBytes  = 13
 	// MaxEntries keeps a Table within the size of a value.
 	MaxEntries = 5000
 )
@@ -60,27 +62,45 @@ type Table []byte
 
 func hash(kind Kind, name string) uint64 { return xxhash.Sum64String(string(rune(kind)) + name) }
 
-// Until returns when the reservation ends, or the zero time if t has none.
-func (t Table) Until(kind Kind, name string) time.Time {
-	if len(t) == 0 || t[0] != format {
+// Created returns when t was created, by the clock that its other times refer to.
+func (t Table) Created() time.Time {
+	if len(t) < headerBytes {
 		return time.Time{}
 	}
-	want := hash(kind, name)
-	entry := func(i int) []byte { return t[1+i*entryBytes:] }
-	i, found := sort.Find(len(t[1:])/entryBytes, func(i int) int { return cmp.Compare(want, binary.BigEndian.Uint64(entry(i))) })
+	return timeOf(t[1:])
+}
+
+// entries returns the encoded entries of t, or nil if t has another format.
+func (t Table) entries(format byte) []byte {
+	if len(t) < headerBytes || t[0] != format {
+		return nil
+	}
+	return t[headerBytes:]
+}
+
+// Until returns when the reservation ends, or the zero time if t has none.
+func (t Table) Until(kind Kind, name string) time.Time {
+	entries, want := t.entries(format), hash(kind, name)
+	entry := func(i int) []byte { return entries[i*entryBytes:] }
+	i, found := sort.Find(len(entries)/entryBytes, func(i int) int { return cmp.Compare(want, binary.BigEndian.Uint64(entry(i))) })
 	if !found {
 		return time.Time{}
 	}
 	return endOf(entry(i))
 }
 
-func endOf(entry []byte) time.Time {
-	return time.Unix(int64(entry[8])<<32|int64(binary.BigEndian.Uint32(entry[9:])), 0)
+func endOf(entry []byte) time.Time { return timeOf(entry[8:]) }
+
+func timeOf(b []byte) time.Time {
+	return time.Unix(int64(b[0])<<32|int64(binary.BigEndian.Uint32(b[1:])), 0)
+}
+
+func appendTime(t Table, unix int64) Table {
+	return binary.BigEndian.AppendUint32(append(t, byte(unix>>32)), uint32(unix))
 }
 
 func (e entry) appendTo(t Table) Table {
-	t = binary.BigEndian.AppendUint64(t, e.hash)
-	return binary.BigEndian.AppendUint32(append(t, byte(e.until>>32)), uint32(e.until))
+	return appendTime(binary.BigEndian.AppendUint64(t, e.hash), e.until)
 }
 
 // A Builder collects reservations. The zero value is empty.
@@ -106,7 +126,7 @@ func (b *Builder) Add(kind Kind, name string, until time.Time) {
 
 // Table returns the reservations, and when the last one ends. Beyond MaxEntries, it omits first the keys
 // that last longest, which are the least likely to be locks.
-func (b *Builder) Table() (t Table, end time.Time, omitted int) {
+func (b *Builder) Table(now time.Time) (t Table, end time.Time, omitted int) {
 	all := make([]entry, 0, len(b.byHash))
 	for _, e := range b.byHash {
 		all = append(all, e)
@@ -116,7 +136,7 @@ func (b *Builder) Table() (t Table, end time.Time, omitted int) {
 	})
 	all = all[:min(len(all), MaxEntries)]
 	coldsort.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.hash, b.hash) })
-	t = Table{format}
+	t = appendTime(Table{format}, now.Unix())
 	var last int64
 	for _, e := range all {
 		t = e.appendTo(t)

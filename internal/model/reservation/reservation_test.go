@@ -15,7 +15,7 @@ func TestTableKeepsLocksBeforeKeys(t *testing.T) {
 	lockEnd := start.Add(24 * time.Hour)
 	b.Add(Lock, "0", lockEnd)
 	b.Add(Lock, "0", start)
-	table, end, omitted := b.Table()
+	table, end, omitted := b.Table(start)
 	if omitted != 11 || len(table) > 64<<10 || !end.Equal(lockEnd.Add(time.Second)) || !table.Until(Lock, "0").Equal(end) {
 		t.Errorf("got %d bytes until %v, without %d entries", len(table), end, omitted)
 	}

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
@@ -49,7 +52,8 @@ func (k *Keeper) reserveLive(g system.Generation) (others []string, err error) {
 // Reservations returns the function for strongspace.Config.Reservations.
 func Reservations(registry *system.Registry, now func() time.Time) func(keyspace string, generation uint64) reservation.Source {
 	return func(keyspace string, generation uint64) reservation.Source {
-		return &reservations{registry, now, system.Generation{Name: keyspace, Mode: client.ModeStrong, Number: generation}}
+		g := system.Generation{Name: keyspace, Mode: client.ModeStrong, Number: generation}
+		return &reservations{registry: registry, now: now, keyspace: g, firstRead: make(map[uint64]time.Time)}
 	}
 }
 
@@ -58,17 +62,36 @@ type reservations struct {
 	registry *system.Registry
 	now      func() time.Time
 	keyspace system.Generation
+
+	mu        sync.Mutex
+	firstRead map[uint64]time.Time // by the hash of a table; a removal has at most four tables per voter
+}
+
+// clock returns the time with which to compare the entries of t. That is this node's time, unless t is from
+// the future: the clock that dated t has run at least since this node first read t.
+func (r *reservations) clock(t reservation.Table) time.Time {
+	id := xxhash.Sum64(t)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, ok := r.firstRead[id]; !ok {
+		r.firstRead[id] = time.Now()
+	}
+	now, writersNow := r.now(), t.Created().Add(time.Since(r.firstRead[id]))
+	if writersNow.After(now) {
+		return writersNow
+	}
+	return now
 }
 
 func (r *reservations) Remaining(kind reservation.Kind, name string) (remaining time.Duration) {
 	for _, t := range r.registry.Reservations(r.keyspace, name) {
-		remaining = max(remaining, t.Until(kind, name).Sub(r.now()))
+		remaining = max(remaining, t.Until(kind, name).Sub(r.clock(t)))
 	}
 	return remaining
 }
 
 func (r *reservations) Blocks(pool string) []reservation.Block {
-	return reservation.BlocksOf(r.registry.Reservations(r.keyspace, pool), pool, r.now())
+	return reservation.BlocksOf(r.registry.Reservations(r.keyspace, pool), pool, r.clock)
 }
 
 func (r *reservations) Release(name string) error {
@@ -94,15 +117,15 @@ func (k *Keeper) reserveLast(g system.Generation, v *machine.View) {
 
 // reserve publishes the reservations for the state v. No session was renewed after renewed.
 func (k *Keeper) reserve(g system.Generation, source string, v *machine.View, renewed time.Time) error {
-	b := reservationsOf(v, renewed)
-	table, end, omitted := b.Table()
-	blocks, blocksEnd, omittedBlocks := b.BlockTable()
+	b, now := reservationsOf(v, renewed), k.cfg.Now()
+	table, end, omitted := b.Table(now)
+	blocks, blocksEnd, omittedBlocks := b.BlockTable(now)
 	if omitted += omittedBlocks; omitted > 0 {
 		k.cfg.Logger.Warn("a removed keyspace had too many locks, blocks and leased keys to reserve them all", "keyspace", g.Name, "omitted", omitted)
 	}
 	return errors.Join(
-		k.cfg.Registry.PutReservations(g, source, table, end.Sub(k.cfg.Now())),
-		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(k.cfg.Now())))
+		k.cfg.Registry.PutReservations(g, source, table, end.Sub(now)),
+		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(now)))
 }
 
 func reservationsOf(v *machine.View, renewed time.Time) *reservation.Builder {
