@@ -17,6 +17,9 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
+// leaderRevisionTimeout is how long a removal waits for the leader's revision. It is short, because a removal needs no quorum.
+const leaderRevisionTimeout = 500 * time.Millisecond
+
 // newRemoved returns the component that keeps copies of removed keyspaces.
 func (n *Node) newRemoved() *removed.Keeper {
 	return removed.New(removed.Config{
@@ -86,6 +89,12 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 		if r, _ := n.strong.Replica(base); r != nil {
 			rm.Writes = uint64(r.Status().Revision)
 		}
+		// A follower may not have applied the last acknowledged writes yet.
+		asking, cancel := context.WithTimeout(ctx, leaderRevisionTimeout)
+		if info, err := n.admin.Info(asking, base); err == nil {
+			rm.Writes = max(rm.Writes, info.Revision)
+		}
+		cancel()
 		id, _ := n.history.StrongID(base)
 		rm.Settings, _ = n.registry.Settings(context.WithoutCancel(ctx), id) // fails only if the context is done
 		if period = n.history.Retention(base); period < 0 {                  // unlimited

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -47,7 +48,7 @@ type removedRestore struct {
 
 // RestoreRemoved restores a removed keyspace from the files that the nodes have kept of it.
 func RestoreRemoved(ctx context.Context, c *bulk.Conn, name string, o RemovedOptions) (*Report, error) {
-	o.Keyspaces, o.removed = []string{name}, true
+	o.Keyspaces = []string{name}
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
@@ -90,6 +91,11 @@ func (r *removedRestore) openCopy(ctx context.Context) error {
 		r.conn.ShowProgress("")
 		if err == nil {
 			r.part, r.writes = r.copy.parts[0], source.Writes
+			if r.writes >= removed.Writes {
+				// From the time of a backup, the server estimates how many revisions and fencing tokens were
+				// issued later. None follow a complete copy, so it does not matter which clock has dated it.
+				r.copy.file.Head.At = time.Time{}
+			}
 			// The copy lacks the configuration that only the record of the removal has.
 			saved, description := &r.part.Keyspace, describe.OfRemoved(removed)
 			description.Quota, description.Consul = saved.Quota, saved.Consul

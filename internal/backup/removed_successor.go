@@ -105,7 +105,7 @@ func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 
 // createStrong creates the strong keyspace with its quota and voters, even if t is an eventual one.
 func (r *removedRestore) createStrong(ctx context.Context, t *bulk.Target) error {
-	k := keyspaceRestore{opts: r.opts.RestoreOptions, part: r.part, target: t, report: KeyspaceReport{Name: r.name()}}
+	k := keyspaceRestore{opts: r.opts.RestoreOptions, part: r.part, saved: r.copy.file.Head.At, target: t, report: KeyspaceReport{Name: r.name()}}
 	k.opts.shadow = t.Strong == nil
 	_, err := k.startEpoch(ctx, r.opts.DryRun)
 	return err

@@ -60,7 +60,6 @@ type RestoreOptions struct {
 	// RestoreRemoved sets these fields.
 	settings *describe.Policy // overrides what Wins implies
 	shadow   bool             // see client.EpochOptions.Shadow
-	removed  bool             // the file is the copy of a removed keyspace
 }
 
 func (o *RestoreOptions) validate() error {

@@ -18,12 +18,7 @@ func (k *keyspaceRestore) startEpoch(ctx context.Context, dryRun bool) (floor ui
 		return 0, err
 	}
 	c := k.target.Conn
-	epoch := client.EpochOptions{Floor: k.opts.Floor, Seen: k.part.HighWater(), DryRun: dryRun, Shadow: k.opts.shadow}
-	// From the time of a backup, the server estimates how many numbers the keyspace has issued since. A removed
-	// keyspace has issued none, so it does not matter which clock dated its copy.
-	if !k.opts.removed {
-		epoch.SeenAt = k.saved
-	}
+	epoch := client.EpochOptions{Floor: k.opts.Floor, Seen: k.part.HighWater(), SeenAt: k.saved, DryRun: dryRun, Shadow: k.opts.shadow}
 	floor, err = reply.Document[uint64](c.Call(ctx, &client.Call{Op: client.OpStartEpoch, Keyspace: spec.Name, Spec: &spec, Epoch: &epoch}))
 	if reply.IsUnknownOperation(err) {
 		err = errOldServer

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -506,4 +507,56 @@ func TestKeyspaceRestoreAfterClockCorrection(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestKeyspaceRestoreChoosesLastRemovalAfterClockCorrection(t *testing.T) {
+	for _, mode := range []string{"eventual", "strong"} {
+		t.Run(mode, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				server := shell{bed, bed.singleServer("s1")}
+				server.m.SkewClock(2 * time.Hour)
+				server.do("keyspace create ks --mode "+mode, "put ks/a first", "keyspace rm ks")
+				server.m.SkewClock(0)
+				server.do("keyspace create ks --mode "+mode, "put ks/a second", "keyspace rm ks", "keyspace restore ks")
+				server.values("a=second")
+			})
+		})
+	}
+}
+
+// A stale copy does not show which numbers were issued last, so only a clock or a floor can exceed them.
+func TestKeyspaceRestoreOfStaleCopyNeedsFloorAfterClockCorrection(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Servers: 3})
+		skewClocks := func(d time.Duration) {
+			for _, m := range all {
+				m.SkewClock(d)
+			}
+		}
+		first, stale := shell{bed, all[0]}, shell{bed, all[2]}
+		skewClocks(2 * time.Hour)
+		first.do("keyspace create ks --mode strong --own-log", "put ks/a old") // in a shared log, the voter would catch up
+		nodetest.AwaitVoters(t, "ks", 3, all...)
+		nodetest.Settle(time.Second)
+		stale.m.Stop()
+		nodetest.Settle(5 * time.Second)
+		last := issueCounters(t, first.m.Node, "ks")
+		first.do("keyspace rm ks")
+		stale.m.Start()
+		nodetest.Settle(20 * time.Second)
+		skewClocks(0)
+		for _, m := range all[:2] {
+			m.Stop()
+			if err := os.RemoveAll(filepath.Join(m.Disk.Dir, "removed")); err != nil {
+				t.Fatal(err)
+			}
+			m.Start()
+		}
+		nodetest.Settle(20 * time.Second)
+		stale.expect("keyspace restore ks", codeUnavailable, "lacks at least 1 write")
+		stale.expect("keyspace restore ks --allow-stale", codeConflict, "behind the time of the backup.* set a floor")
+		stale.do(fmt.Sprint("keyspace restore ks --allow-stale --floor ", slices.Max(last[:])))
+		stale.values("a=old")
+		issueCounters(t, stale.m.Node, "ks").mustExceed(t, "restored", last)
+	})
 }

@@ -83,7 +83,7 @@ func sharedFlagGroups(t *testing.T, root *cobra.Command) []flagGroup {
 	return []flagGroup{
 		group("Consistency flags", "put --acks --after --durable --show-token", "ls --seen"),
 		group("Paging flags", "set ls --after --limit"),
-		group("Other shared flags", "undo --timeout --yes", "net run --state-dir --log-format"),
+		group("Other shared flags", "undo --timeout --yes", "restore --floor", "net run --state-dir --log-format"),
 		group("", "lock --grace --timeout --ttl"),
 		group("", "service run --address --check-http --check-interval --check-tcp --check-timeout --check-ttl --meta --port --tag"),
 		group("", "files push --diff --dry-run --healthy-for --min-hosts --service --show-private --stages --timeout --wait"),

@@ -77,8 +77,24 @@ func (r *Registry) Removals(name string) (all []client.RemovedKeyspace) {
 			all = append(all, rm)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b client.RemovedKeyspace) int {
-		return cmp.Or(b.At.Compare(a.At), cmp.Compare(b.Generation, a.Generation))
-	})
+	sortNewestFirst(all)
 	return all
+}
+
+// sortNewestFirst orders removals by time, except that a generation is always newer than its
+// predecessors, which a fast clock may have dated later.
+func sortNewestFirst(all []client.RemovedKeyspace) {
+	slices.SortStableFunc(all, func(a, b client.RemovedKeyspace) int { return cmp.Compare(a.Generation, b.Generation) })
+	latest := make(map[Generation]time.Time) // by name and mode
+	at := make(map[Generation]time.Time)
+	for _, rm := range all {
+		keyspace := Generation{Name: rm.Name, Mode: rm.Mode}
+		if rm.At.After(latest[keyspace]) {
+			latest[keyspace] = rm.At
+		}
+		at[GenerationOf(&rm)] = latest[keyspace]
+	}
+	slices.SortStableFunc(all, func(a, b client.RemovedKeyspace) int {
+		return cmp.Or(at[GenerationOf(&b)].Compare(at[GenerationOf(&a)]), cmp.Compare(b.Generation, a.Generation))
+	})
 }
