@@ -126,8 +126,8 @@ type RemovedKeyspace struct {
 	Generation uint64    `json:"generation"` // distinguishes the keyspaces that have had this name and mode
 	At         time.Time `json:"at"`
 	Until      time.Time `json:"until"` // the end of the history period
-	// Node is the node that removed the keyspace, and Writes is how many writes it had seen. A copy
-	// with fewer writes is stale.
+	// Node is the node that removed the keyspace, and Writes is how many writes it had seen. For a strong
+	// keyspace, that is the leader's revision, if the leader answered. A copy with fewer writes is stale.
 	Node   string `json:"node"`
 	Writes uint64 `json:"writes"`
 

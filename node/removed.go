@@ -91,7 +91,7 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 		}
 		// A follower may not have applied the last acknowledged writes yet.
 		asking, cancel := context.WithTimeout(ctx, leaderRevisionTimeout)
-		if info, err := n.admin.Info(asking, base); err == nil {
+		if info, err := n.admin.Info(asking, base); err == nil && info.Group == k.Group() {
 			rm.Writes = max(rm.Writes, info.Revision)
 		}
 		cancel()

@@ -84,16 +84,20 @@ func (r *removedRestore) openCopy(ctx context.Context) error {
 		"A node keeps no copy if it runs version 0.4 or earlier, or is short of disk space", removed.Name)}
 	for _, source := range slices.DeleteFunc(slices.Clone(removed.Copies), isSaving) {
 		if source.Writes < removed.Writes && !r.opts.AllowStale {
+			better := removed.Node
+			if removed.Mode == client.ModeStrong {
+				better = "the other servers that were its voters"
+			}
 			return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("restore: the best available copy of %s, at %s, lacks at least %s; start %s, or accept the loss with %s",
-				removed.Name, source.Node, display.Plural(int(removed.Writes-source.Writes), "write"), removed.Node, r.opts.Names.AllowStale)}
+				removed.Name, source.Node, display.Plural(int(removed.Writes-source.Writes), "write"), better, r.opts.Names.AllowStale)}
 		}
 		r.copy, err = OpenRestore(r.input(ctx, original.File{Node: source.Node, Bytes: source.Bytes}), r.opts.RestoreOptions)
 		r.conn.ShowProgress("")
 		if err == nil {
 			r.part, r.writes = r.copy.parts[0], source.Writes
-			if r.writes >= removed.Writes {
+			if removed.Writes > 0 && r.writes >= removed.Writes {
 				// From the time of a backup, the server estimates how many revisions and fencing tokens were
-				// issued later. None follow a complete copy, so it does not matter which clock has dated it.
+				// issued later. A copy that has reached the removal needs no estimate, so a wrong clock may have dated it.
 				r.copy.file.Head.At = time.Time{}
 			}
 			// The copy lacks the configuration that only the record of the removal has.

@@ -406,7 +406,10 @@ func (r *faultRun) removeAndRestore(s operator.Step) (skipped string) {
 	for _, f := range features {
 		f.enterScope()
 	}
-	if !slices.ContainsFunc(r.nodes, func(n *managedNode) bool { return n.server && !n.Full() }) { // no node would keep a copy
+	keepsCopy := func(n *managedNode) bool { return n.server && !n.Full() }
+	// The correction of such a clock would end the history period, as the manual says.
+	isHoursBehind := func(n *managedNode) bool { return n.sys.Machine != nil && time.Since(n.sys.Machine.Now()) > time.Hour }
+	if !slices.ContainsFunc(r.nodes, keepsCopy) || slices.ContainsFunc(r.nodes, isHoursBehind) {
 		r.endLastingFault()
 		r.pass(time.Until(r.faultsEnd))
 	}

@@ -62,6 +62,7 @@ var fixedPlans = map[string]string{
 	"a rollback to a fast clock's time":    "open servers=1 agents=0 workloads=etcd-keys fault/wrong-clock+overlap backup upgrade rollback/etcd-keys",
 	"a removal by a fast clock":            "open servers=1 agents=1 workloads=redis-strong-keys fault/wrong-clock+overlap remove/redis-strong-keys",
 	"a leader removed by a fast clock":     "open servers=1 agents=0 workloads=leaders fault/wrong-clock+overlap remove/leaders",
+	"a removal after a slow clock":         "open servers=1 agents=1 workloads=consul-keys fault/wrong-clock:2+overlap remove/consul-keys+busy",
 	"a removal beside a writer":            "open servers=1 agents=1 workloads=keys,limits remove/keys+busy",
 	"a removal beside a cut-off node":      "open servers=1 agents=1 workloads=keys fault/cut+agent+overlap+long remove/keys",
 	"advice to move a Consul prefix back":  "open servers=1 agents=1 workloads=consul-prefix remove/consul-prefix move-prefix:1+busy",

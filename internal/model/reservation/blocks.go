@@ -35,8 +35,8 @@ func (b *Builder) AddBlock(pool string, first, size uint64, until time.Time) {
 }
 
 // BlockTable is like [Builder.Table] for the first MaxBlocks blocks.
-func (b *Builder) BlockTable(now time.Time) (t Table, end time.Time, omitted int) {
-	t = appendTime(Table{blocksFormat}, now.Unix())
+func (b *Builder) BlockTable(start time.Time) (t Table, end time.Time, omitted int) {
+	t = appendTime(Table{blocksFormat}, start.Unix())
 	var last int64
 	for _, e := range b.blocks[:min(len(b.blocks), MaxBlocks)] {
 		t = binary.BigEndian.AppendUint64(e.appendTo(t), e.first)

@@ -46,7 +46,7 @@ func IsEtcdContender(key string, session uint64) bool {
 }
 
 const (
-	// format is the first byte of a Table. The time of its creation follows, and then the entries, sorted by
+	// format is the first byte of a Table. Its start follows, and then the entries, sorted by
 	// hash. Each has the hash of its kind and name in 8 bytes, and its end. Times are Unix seconds in 5 bytes,
 	// and all numbers are big-endian. A table has no names, because every client can read it, and because an
 	// erasure must leave no key behind.
@@ -62,8 +62,8 @@ type Table []byte
 
 func hash(kind Kind, name string) uint64 { return xxhash.Sum64String(string(rune(kind)) + name) }
 
-// Created returns when t was created, by the clock that its other times refer to.
-func (t Table) Created() time.Time {
+// Start returns the time from which the reservations of t were counted.
+func (t Table) Start() time.Time {
 	if len(t) < headerBytes {
 		return time.Time{}
 	}
@@ -124,9 +124,9 @@ func (b *Builder) Add(kind Kind, name string, until time.Time) {
 	b.byHash[h] = entry{kind, h, max(b.byHash[h].until, until.Unix()+1)}
 }
 
-// Table returns the reservations, and when the last one ends. Beyond MaxEntries, it omits first the keys
-// that last longest, which are the least likely to be locks.
-func (b *Builder) Table(now time.Time) (t Table, end time.Time, omitted int) {
+// Table returns the reservations, which were counted from start, and when the last one ends. Beyond
+// MaxEntries, it omits first the keys that last longest, which are the least likely to be locks.
+func (b *Builder) Table(start time.Time) (t Table, end time.Time, omitted int) {
 	all := make([]entry, 0, len(b.byHash))
 	for _, e := range b.byHash {
 		all = append(all, e)
@@ -136,7 +136,7 @@ func (b *Builder) Table(now time.Time) (t Table, end time.Time, omitted int) {
 	})
 	all = all[:min(len(all), MaxEntries)]
 	coldsort.SortFunc(all, func(a, b entry) int { return cmp.Compare(a.hash, b.hash) })
-	t = appendTime(Table{format}, now.Unix())
+	t = appendTime(Table{format}, start.Unix())
 	var last int64
 	for _, e := range all {
 		t = e.appendTo(t)

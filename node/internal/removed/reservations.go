@@ -67,8 +67,8 @@ type reservations struct {
 	firstRead map[uint64]time.Time // by the hash of a table; a removal has at most four tables per voter
 }
 
-// clock returns the time with which to compare the entries of t. That is this node's time, unless t is from
-// the future: the clock that dated t has run at least since this node first read t.
+// clock returns the time with which to compare the entries of t: the later of this node's time, and t's start
+// plus the time since this node first read t. The second is later only if a clock that was ahead has dated t.
 func (r *reservations) clock(t reservation.Table) time.Time {
 	id := xxhash.Sum64(t)
 	r.mu.Lock()
@@ -76,7 +76,7 @@ func (r *reservations) clock(t reservation.Table) time.Time {
 	if _, ok := r.firstRead[id]; !ok {
 		r.firstRead[id] = time.Now()
 	}
-	now, writersNow := r.now(), t.Created().Add(time.Since(r.firstRead[id]))
+	now, writersNow := r.now(), t.Start().Add(time.Since(r.firstRead[id]))
 	if writersNow.After(now) {
 		return writersNow
 	}
@@ -118,8 +118,8 @@ func (k *Keeper) reserveLast(g system.Generation, v *machine.View) {
 // reserve publishes the reservations for the state v. No session was renewed after renewed.
 func (k *Keeper) reserve(g system.Generation, source string, v *machine.View, renewed time.Time) error {
 	b, now := reservationsOf(v, renewed), k.cfg.Now()
-	table, end, omitted := b.Table(now)
-	blocks, blocksEnd, omittedBlocks := b.BlockTable(now)
+	table, end, omitted := b.Table(renewed)
+	blocks, blocksEnd, omittedBlocks := b.BlockTable(renewed)
 	if omitted += omittedBlocks; omitted > 0 {
 		k.cfg.Logger.Warn("a removed keyspace had too many locks, blocks and leased keys to reserve them all", "keyspace", g.Name, "omitted", omitted)
 	}
