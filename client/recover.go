@@ -86,7 +86,9 @@ type EpochOptions struct {
 	// clock, and estimates the number above which new revisions would start.
 	DryRun bool `json:"dry_run,omitempty"`
 	// Shadow creates the keyspace even if an eventual one has its name. That one stays readable with
-	// [EventualSuffix]. Versions before 0.6 reject the option with ErrBadRequest.
+	// [EventualSuffix]. If a strong keyspace has had the name before, writes other than those of a restore
+	// then wait until StartEpoch is called without Shadow, for at most 10 seconds. Versions before 0.6
+	// reject the option with ErrBadRequest.
 	Shadow bool `json:"shadow,omitempty"`
 }
 

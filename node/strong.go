@@ -247,6 +247,16 @@ const floorPollInterval = 50 * time.Millisecond
 
 // StartEpoch prepares a strong keyspace for a restore; see [client.Client.StartEpoch].
 func (n *Node) StartEpoch(ctx context.Context, spec client.KeyspaceSpec, o client.EpochOptions) (floor uint64, err error) {
+	switch {
+	case o.DryRun || !n.strong.IsServer(): // a server gets the call next
+	case o.Shadow:
+		ctx, err = n.removed.ReserveForMove(ctx, spec.Name)
+	default:
+		err = n.registry.DeleteMoving(spec.Name)
+	}
+	if err != nil {
+		return 0, err
+	}
 	if floor, err = n.admin.StartEpoch(ctx, spec, o); err != nil || o.DryRun {
 		return floor, err
 	}

@@ -97,7 +97,7 @@ func (r *removedRestore) openCopy(ctx context.Context) error {
 			r.part, r.writes = r.copy.parts[0], source.Writes
 			if removed.Writes > 0 && r.writes >= removed.Writes {
 				// From the time of a backup, the server estimates how many revisions and fencing tokens were
-				// issued later. A copy that has reached the removal needs no estimate, so a wrong clock may have dated it.
+				// issued later. A copy with all writes that the removal knew of needs no estimate, so its time may be wrong.
 				r.copy.file.Head.At = time.Time{}
 			}
 			// The copy lacks the configuration that only the record of the removal has.

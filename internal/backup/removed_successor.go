@@ -80,7 +80,7 @@ func (r *removedRestore) createByUse(ctx context.Context, t *bulk.Target) (creat
 }
 
 // takeName creates the strong keyspace in front of the stub t, which stays readable. Removing the stub
-// first would not work, because its writers recreate it.
+// first would not work, because its writers recreate it. Their writes wait until the copy's epoch starts.
 func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 	deliberate := r.isDeliberate(client.ModeEventual) || t.HasSettings()
 	if t.Strong != nil || deliberate || r.opts.As != "" || r.opts.NoEpoch {
@@ -167,7 +167,16 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 			}
 		}
 	}
-	m := bulk.Merger{Target: t, OnlyMissing: true}
+	// An earlier restore may not have known of the stub, whose values are newer than the copy's.
+	copied := make(map[uint64]bool) // by fingerprint
+	for k, err := range bulk.GroupByKey(r.part.Changes()) {
+		if err != nil {
+			return err
+		}
+		copied[fingerprint(k)] = true
+	}
+	isOutdated := func(have bulk.KeyState) bool { return r.opts.Wins == WinsMissing && copied[fingerprint(have)] }
+	m := bulk.Merger{Target: t, OnlyMissing: true, Replaces: isOutdated}
 	if err := m.Run(ctx, t.Keys(ctx, 0), movable, 0); err != nil {
 		return fmt.Errorf("move the keys of %s: %w; repeat the command", stubName, err)
 	}

@@ -147,8 +147,9 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 	if err != nil {
 		return err
 	}
+	// Only WinsBackup permits an overwrite. A keyspace that was empty may have been written since.
 	m := bulk.Merger{
-		Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins == WinsMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun,
+		Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins != WinsBackup, Override: t.HasSettings(), DryRun: k.opts.DryRun,
 		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/model/program"
 	"github.com/meshkv/meshkv/internal/model/reservation"
@@ -24,6 +25,9 @@ const releasePoll = time.Second
 // admit waits while c would grant something that is reserved. It returns the call to execute, or nil for a
 // lock request that has to be repeated.
 func (s *Space) admit(ctx context.Context, c *client.StrongCall) (*client.StrongCall, error) {
+	if err := s.awaitMove(ctx, c); err != nil {
+		return nil, err
+	}
 	admitted, remaining := s.reservedFor(c)
 	if remaining <= 0 {
 		return admitted, nil
@@ -50,6 +54,30 @@ func (s *Space) admit(ctx context.Context, c *client.StrongCall) (*client.Strong
 		return nil, nil
 	}
 	return nil, errReserved(client.ErrUnavailable, remaining)
+}
+
+const (
+	movePoll = 20 * time.Millisecond
+	// maxMoveWait ends before a client abandons an attempt, whose outcome would then be unknown.
+	maxMoveWait = 4 * time.Second
+)
+
+// awaitMove makes a write wait while a restore moves keys into the keyspace, unless it belongs to that restore.
+func (s *Space) awaitMove(ctx context.Context, c *client.StrongCall) error {
+	if s.reserved == nil || !c.Changes() || !s.reserved.Moving() {
+		return nil
+	}
+	if _, restores := author.Of(ctx).SplitClient(); restores {
+		return nil
+	}
+	waiting, cancel := waitContext(ctx, maxMoveWait.Milliseconds())
+	defer cancel()
+	for s.reserved.Moving() {
+		if wait.Sleep(waiting, movePoll) != nil {
+			return fmt.Errorf("%w: keyspace %s is being restored; retry in a few seconds", client.ErrUnavailable, s.name)
+		}
+	}
+	return nil
 }
 
 // reservedFor returns the call to execute for c, and how long that has to wait.

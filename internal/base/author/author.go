@@ -35,6 +35,14 @@ func (a Author) SplitClient() (name string, restores bool) {
 	return strings.CutSuffix(a.Client, Restore)
 }
 
+// WithRestore returns a context whose author has the mark [Restore].
+func WithRestore(ctx context.Context) context.Context {
+	by := Of(ctx)
+	name, _ := by.SplitClient()
+	by.Client = name + Restore
+	return With(ctx, by)
+}
+
 type contextKey struct{}
 
 // With returns a context whose writes are attributed to a.

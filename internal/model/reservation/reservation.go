@@ -33,6 +33,9 @@ type Source interface {
 	Remaining(kind Kind, name string) time.Duration
 	// Blocks returns the reserved blocks of a pool.
 	Blocks(pool string) []Block
+	// Moving reports whether the whole keyspace is reserved for a restore, which is moving the keys that
+	// were written since the removal into it.
+	Moving() bool
 	// Release ends the reservations of all kinds that have the name.
 	Release(name string) error
 }

@@ -11,7 +11,9 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/model/managed"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/model/reservation"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -23,7 +25,23 @@ const (
 	// maxRemovalTime is for how long after the start of a removal the keyspace may still renew sessions.
 	// It matters only at a server that learns of the removal late.
 	maxRemovalTime = 30 * time.Second
+	// maxMoveTime limits how long writes wait for a restore, which may have been interrupted.
+	maxMoveTime = 10 * time.Second
+	// announceTimeout limits the wait for the other servers to learn of a move.
+	announceTimeout = time.Second
 )
+
+// ReserveForMove makes the writes to the next strong keyspace with the name wait, except those of a restore.
+// A delete or a conditional put would otherwise miss a key that the restore has yet to move there from a stub.
+// The writes with the returned context do not wait.
+func (k *Keeper) ReserveForMove(ctx context.Context, name string) (context.Context, error) {
+	if k.cfg.Directory.Level() < protocol.RestoreMarks { // the restore's own writes would wait too
+		return ctx, nil
+	}
+	announcing, cancel := context.WithTimeout(ctx, announceTimeout)
+	defer cancel()
+	return author.WithRestore(ctx), k.cfg.Registry.PutMoving(announcing, name, maxMoveTime)
+}
 
 // ReserveEarly reserves what the lease sessions of a strong keyspace hold, just before it is removed.
 // The voters repeat that with the last state, but the name may have been reused by then.
@@ -53,7 +71,7 @@ func (k *Keeper) reserveLive(g system.Generation) (others []string, err error) {
 func Reservations(registry *system.Registry, now func() time.Time) func(keyspace string, generation uint64) reservation.Source {
 	return func(keyspace string, generation uint64) reservation.Source {
 		g := system.Generation{Name: keyspace, Mode: client.ModeStrong, Number: generation}
-		return &reservations{registry: registry, now: now, keyspace: g, firstRead: make(map[uint64]time.Time)}
+		return &reservations{registry: registry, now: now, keyspace: g, opened: time.Now(), firstRead: make(map[uint64]time.Time)}
 	}
 }
 
@@ -62,13 +80,14 @@ type reservations struct {
 	registry *system.Registry
 	now      func() time.Time
 	keyspace system.Generation
+	opened   time.Time
 
 	mu        sync.Mutex
 	firstRead map[uint64]time.Time // by the hash of a table; a removal has at most four tables per voter
 }
 
 // clock returns the time with which to compare the entries of t: the later of this node's time, and t's start
-// plus the time since this node first read t. The second is later only if a clock that was ahead has dated t.
+// plus the time since this node first read t. The second is later only if the clock that dated t was ahead of this node's.
 func (r *reservations) clock(t reservation.Table) time.Time {
 	id := xxhash.Sum64(t)
 	r.mu.Lock()
@@ -94,6 +113,10 @@ func (r *reservations) Blocks(pool string) []reservation.Block {
 	return reservation.BlocksOf(r.registry.Reservations(r.keyspace, pool), pool, r.clock)
 }
 
+func (r *reservations) Moving() bool {
+	return time.Since(r.opened) < maxMoveTime && r.registry.IsMoving(r.keyspace.Name)
+}
+
 func (r *reservations) Release(name string) error {
 	return r.registry.ReleaseReservations(r.keyspace, name, maxReservation+2*maxRemovalTime)
 }
@@ -117,15 +140,15 @@ func (k *Keeper) reserveLast(g system.Generation, v *machine.View) {
 
 // reserve publishes the reservations for the state v. No session was renewed after renewed.
 func (k *Keeper) reserve(g system.Generation, source string, v *machine.View, renewed time.Time) error {
-	b, now := reservationsOf(v, renewed), k.cfg.Now()
+	b := reservationsOf(v, renewed)
 	table, end, omitted := b.Table(renewed)
 	blocks, blocksEnd, omittedBlocks := b.BlockTable(renewed)
 	if omitted += omittedBlocks; omitted > 0 {
 		k.cfg.Logger.Warn("a removed keyspace had too many locks, blocks and leased keys to reserve them all", "keyspace", g.Name, "omitted", omitted)
 	}
 	return errors.Join(
-		k.cfg.Registry.PutReservations(g, source, table, end.Sub(now)),
-		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(now)))
+		k.cfg.Registry.PutReservations(g, source, table, end.Sub(renewed)),
+		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(renewed)))
 }
 
 func reservationsOf(v *machine.View, renewed time.Time) *reservation.Builder {

@@ -107,9 +107,7 @@ func (r *Router) callForClient(ctx context.Context, c *client.Call, atNode Execu
 		return client.Reply{}, err
 	}
 	if c.Author == author.Restore && r.cfg.ProtocolVersion() >= protocol.RestoreMarks {
-		by := author.Of(ctx)
-		by.Client += author.Restore
-		ctx = author.With(ctx, by)
+		ctx = author.WithRestore(ctx)
 	}
 	return r.call(ctx, c, false, atNode)
 }

@@ -2,6 +2,7 @@ package system
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -25,6 +26,7 @@ const (
 	stubsPrefix      = holdings.Catalog + "/removal-stubs/"
 	mergedPrefix     = holdings.Catalog + "/removal-merged/"
 	releasedPrefix   = holdings.Catalog + "/removal-released/"
+	movingPrefix     = holdings.Catalog + "/removal-moving/"
 )
 
 // maxSeenBytes limits the version vector of a removal.
@@ -177,4 +179,29 @@ func (r *Registry) ReleaseReservations(g Generation, name string, ttl time.Durat
 // releasedKey has only a hash of the name, like a reservation.Table.
 func releasedKey(g Generation, name string) string {
 	return fmt.Sprintf("%s%s/%016x", releasedPrefix, g.Name, xxhash.Sum64String(name))
+}
+
+// PutMoving records that a restore is about to move keys into the named strong keyspace. It waits for
+// the other nodes until ctx ends, and does not fail if some do not answer.
+func (r *Registry) PutMoving(ctx context.Context, name string, ttl time.Duration) error {
+	_, err := r.ks.Put(ctx, movingPrefix+name, nil, &client.PutOptions{TTL: ttl, Acks: client.AcksAll})
+	if errors.Is(err, client.ErrWriteConcern) {
+		return nil
+	}
+	return err
+}
+
+// IsMoving reports whether the record of PutMoving exists.
+func (r *Registry) IsMoving(name string) bool {
+	_, err := r.ks.Get(context.Background(), movingPrefix+name, nil)
+	return err == nil
+}
+
+// DeleteMoving deletes the record of PutMoving, if there is one.
+func (r *Registry) DeleteMoving(name string) error {
+	if !r.IsMoving(name) {
+		return nil
+	}
+	_, err := r.ks.Delete(context.Background(), movingPrefix+name, nil)
+	return err
 }
