@@ -39,6 +39,7 @@ type removedRestore struct {
 	opts    RemovedOptions
 	removed *client.RemovedKeyspace
 	kept    original.Inventory
+	took    time.Time // when takeName began to take the name from a stub; zero if it has not
 
 	// These fields are set by openCopy.
 	copy   *Restore

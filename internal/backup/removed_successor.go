@@ -16,6 +16,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/reservation"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -80,7 +81,7 @@ func (r *removedRestore) createByUse(ctx context.Context, t *bulk.Target) (creat
 }
 
 // takeName creates the strong keyspace in front of the stub t, which stays readable. Removing the stub
-// first would not work, because its writers recreate it. Their writes wait until the copy's epoch starts.
+// first would not work, because its writers recreate it. Their writes wait until finishMove.
 func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 	deliberate := r.isDeliberate(client.ModeEventual) || t.HasSettings()
 	if t.Strong != nil || deliberate || r.opts.As != "" || r.opts.NoEpoch {
@@ -89,6 +90,7 @@ func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 	if err := r.checkWins(ctx, t); err != nil {
 		return err
 	}
+	r.took = time.Now()
 	err := r.createStrong(ctx, t)
 	switch {
 	case errors.Is(err, client.ErrBadRequest): // a node of version 0.5 rejects the option
@@ -150,6 +152,10 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 	if err := wait.Sleep(ctx, stubSettleTime); err != nil {
 		return err
 	}
+	outdated, err := r.outdatedKeys(ctx, t, stub)
+	if err != nil {
+		return err
+	}
 	skips, left := t.SkipList(false), 0
 	defer skips.Close()
 	read := make(map[uint64]bool) // by fingerprint
@@ -162,27 +168,21 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 			case err == nil && k.Kind != client.TypeRegister:
 				skips.Add(k.Key, undo.Reason("written since the removal with a type that a strong keyspace lacks; it stays in "+stubName))
 				left++
+			case err == nil && outdated[k.Key]:
+				skips.Add(k.Key, undo.Reason("written since the removal, but the strong keyspace has the removed value; the other value stays in "+stubName))
+				left++
 			case !yield(k, err):
 				return
 			}
 		}
 	}
-	// An earlier restore may not have known of the stub, whose values are newer than the copy's.
-	copied := make(map[uint64]bool) // by fingerprint
-	for k, err := range bulk.GroupByKey(r.part.Changes()) {
-		if err != nil {
-			return err
-		}
-		copied[fingerprint(k)] = true
-	}
-	isOutdated := func(have bulk.KeyState) bool { return r.opts.Wins == WinsMissing && copied[fingerprint(have)] }
-	m := bulk.Merger{Target: t, OnlyMissing: true, Replaces: isOutdated}
+	m := bulk.Merger{Target: t, OnlyMissing: true}
 	if err := m.Run(ctx, t.Keys(ctx, 0), movable, 0); err != nil {
 		return fmt.Errorf("move the keys of %s: %w; repeat the command", stubName, err)
 	}
 	r.conn.Notef("%s: a write had recreated this name as an eventual keyspace; moved %s from there into the strong one", r.name(), display.Keys(m.Put))
-	if left > 0 {
-		return nil
+	if err := r.finishMove(ctx, t); err != nil || left > 0 {
+		return err
 	}
 	if _, err := r.conn.Call(ctx, &client.Call{Op: client.OpRemoveKeyspace, Keyspace: stubName}); err != nil {
 		r.conn.Notef("warning: cannot remove %s, which is no longer needed: %s", stubName, display.Printable(err.Error()))
@@ -190,6 +190,47 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 		r.conn.Notef("warning: cannot check whether a write has reached %s while its keys were moved: %s", stubName, display.Printable(err.Error()))
 	}
 	return nil
+}
+
+// outdatedKeys returns the keys that have another value in the stub, while t has that of the copy. An earlier
+// restore may have put it there without knowing of the stub. A client may also have, so neither value may be lost.
+func (r *removedRestore) outdatedKeys(ctx context.Context, t, stub *bulk.Target) (map[string]bool, error) {
+	differing := make(map[uint64]bool) // by the fingerprint in t
+	if r.took.IsZero() && r.opts.Wins == WinsMissing {
+		err := bulk.Compare(t.Keys(ctx, 0), stub.Keys(ctx, 0), func(have, want bulk.KeyState, _ time.Time) error {
+			if len(have.Changes) > 0 && len(want.Changes) > 0 && fingerprint(have) != fingerprint(want) {
+				differing[fingerprint(have)] = true
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	if len(differing) == 0 {
+		return nil, nil
+	}
+	keys := make(map[string]bool)
+	for k, err := range bulk.GroupByKey(r.part.Changes()) {
+		if err != nil {
+			return nil, err
+		}
+		if differing[fingerprint(k)] {
+			keys[k.Key] = true
+		}
+	}
+	return keys, nil
+}
+
+// finishMove lets the writes to t continue, which have waited since takeName.
+func (r *removedRestore) finishMove(ctx context.Context, t *bulk.Target) error {
+	if r.took.IsZero() {
+		return nil
+	}
+	if time.Since(r.took) > reservation.MaxMoveTime {
+		r.conn.Notef("warning: writes to %s wait for at most %v, and the move took longer; a key that a client has deleted since then may have returned", t.Name(), reservation.MaxMoveTime)
+	}
+	return r.createStrong(ctx, t) // a new epoch ends the wait
 }
 
 // listStragglers lists the values that the removed stub had in the end, but not when absorbStub read it. It

@@ -147,9 +147,11 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 	if err != nil {
 		return err
 	}
-	// Only WinsBackup permits an overwrite. A keyspace that was empty may have been written since.
+	// A strong keyspace that was empty may have been written since. The keys that appear in an eventual one
+	// may instead be older than the backup, or be counters and sets, with which the saved ones have to merge.
+	onlyMissing := k.opts.Wins == WinsMissing || t.Strong != nil && k.opts.Wins != WinsBackup
 	m := bulk.Merger{
-		Target: t, Exact: k.opts.Exact, OnlyMissing: k.opts.Wins != WinsBackup, Override: t.HasSettings(), DryRun: k.opts.DryRun,
+		Target: t, Exact: k.opts.Exact, OnlyMissing: onlyMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun,
 		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {

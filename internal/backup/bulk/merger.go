@@ -27,9 +27,6 @@ type Merger struct {
 	// the node may accept writes faster than it replicates them, and the others need a slower full copy.
 	AwaitReplicas bool
 
-	// Replaces, if not nil, exempts an existing key from OnlyMissing. In a strong keyspace, the key is
-	// replaced only if it has not changed since.
-	Replaces func(have KeyState) bool
 	// Skip, if not nil, is called for each key with the changes that would turn have into want.
 	// If it returns true, the key is left alone.
 	Skip func(have, want KeyState, changes []client.Change) bool
@@ -91,7 +88,7 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	switch {
 	case len(want.Changes) == 0 && !m.Exact:
 		return nil
-	case m.OnlyMissing && have.exists() && (m.Replaces == nil || !m.Replaces(*have)):
+	case m.OnlyMissing && have.exists():
 		return m.keepOrFinish(have, want, now)
 	case have.large != nil || want.large != nil:
 		return m.mergeLarge(have, want, steps(have, want), now)

@@ -3,6 +3,7 @@ package commands
 import (
 	"errors"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -95,7 +96,7 @@ func TestWritesResumeAfterInterruptedMove(t *testing.T) {
 	})
 }
 
-func TestStubThatAppearsAfterRestoreReplacesOnlyRestoredValues(t *testing.T) {
+func TestStubThatAppearsAfterRestoreKeepsItsValues(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Servers: 1, Agents: 1})
 		server, agent := shell{bed, all[0]}, shell{bed, all[1]}
@@ -109,7 +110,11 @@ func TestStubThatAppearsAfterRestoreReplacesOnlyRestoredValues(t *testing.T) {
 		server.do("keyspace restore ks", "put ks/b newest")
 		agent.m.Start()
 		nodetest.Settle(20 * time.Second)
-		server.do("keyspace restore ks --wins missing")
-		server.values("a=stub b=newest")
+		out := server.expect("keyspace restore ks --wins missing", codeOK, `skipped "a": .* stays in ks~eventual`)
+		if strings.Contains(out.stderr, `skipped "b"`) {
+			t.Errorf("a value that a client has replaced is listed:\n%s", out.stderr)
+		}
+		server.values("a=old b=newest")
+		server.expect("get ks~eventual/a", codeOK, "stub")
 	})
 }

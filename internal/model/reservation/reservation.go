@@ -40,6 +40,9 @@ type Source interface {
 	Release(name string) error
 }
 
+// MaxMoveTime limits how long [Source.Moving] is true, because the restore may have been interrupted.
+const MaxMoveTime = 10 * time.Second
+
 // DirectoryOf returns the name of a key's [Directory], which is also the name of an etcd lock.
 func DirectoryOf(key string) string { return key[:max(strings.LastIndexByte(key, '/'), 0)] }
 

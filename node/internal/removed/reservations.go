@@ -25,8 +25,6 @@ const (
 	// maxRemovalTime is for how long after the start of a removal the keyspace may still renew sessions.
 	// It matters only at a server that learns of the removal late.
 	maxRemovalTime = 30 * time.Second
-	// maxMoveTime limits how long writes wait for a restore, which may have been interrupted.
-	maxMoveTime = 10 * time.Second
 	// announceTimeout limits the wait for the other servers to learn of a move.
 	announceTimeout = time.Second
 )
@@ -40,7 +38,7 @@ func (k *Keeper) ReserveForMove(ctx context.Context, name string) (context.Conte
 	}
 	announcing, cancel := context.WithTimeout(ctx, announceTimeout)
 	defer cancel()
-	return author.WithRestore(ctx), k.cfg.Registry.PutMoving(announcing, name, maxMoveTime)
+	return author.WithRestore(ctx), k.cfg.Registry.PutMoving(announcing, name, reservation.MaxMoveTime)
 }
 
 // ReserveEarly reserves what the lease sessions of a strong keyspace hold, just before it is removed.
@@ -114,7 +112,7 @@ func (r *reservations) Blocks(pool string) []reservation.Block {
 }
 
 func (r *reservations) Moving() bool {
-	return time.Since(r.opened) < maxMoveTime && r.registry.IsMoving(r.keyspace.Name)
+	return time.Since(r.opened) < reservation.MaxMoveTime && r.registry.IsMoving(r.keyspace.Name)
 }
 
 func (r *reservations) Release(name string) error {

@@ -21,6 +21,7 @@
 //	_keyspaces/removal-stubs/NAME/MODE/GENERATION  the first eventual generation that is newer than the removal
 //	_keyspaces/removal-merged/NAME/MODE/GENERATION/NAME/MODE/GENERATION/STATE  empty; the second keyspace has the writes of this replica of the first
 //	_keyspaces/removal-released/NAME/HASH  the first generation whose reservations of a lock still count
+//	_keyspaces/removal-moving/NAME  empty; writes to the strong keyspace wait while a restore moves keys into it
 //	_keyspaces/erasures/ID  an [Erasure], as JSON
 //
 // Removing a keyspace increments its generation, so its data and settings never carry over
