@@ -81,7 +81,7 @@ func (r *removedRestore) createByUse(ctx context.Context, t *bulk.Target) (creat
 }
 
 // takeName creates the strong keyspace in front of the stub t, which stays readable. Removing the stub
-// first would not work, because its writers recreate it. Their writes wait until finishMove.
+// first would not work, because its writers recreate it. Their writes wait until the next epoch starts.
 func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 	deliberate := r.isDeliberate(client.ModeEventual) || t.HasSettings()
 	if t.Strong != nil || deliberate || r.opts.As != "" || r.opts.NoEpoch {
@@ -156,7 +156,7 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 	if err != nil {
 		return err
 	}
-	skips, left := t.SkipList(false), 0
+	skips, left := t.SkipList(true), 0 // a dry run would list none
 	defer skips.Close()
 	read := make(map[uint64]bool) // by fingerprint
 	movable := func(yield func(bulk.KeyState, error) bool) {
@@ -222,9 +222,10 @@ func (r *removedRestore) outdatedKeys(ctx context.Context, t, stub *bulk.Target)
 	return keys, nil
 }
 
-// finishMove lets the writes to t continue, which have waited since takeName.
+// finishMove lets the writes to t continue, which have waited since takeName. If the restore needs t
+// to be empty, they wait until it has checked that and started the epoch of the copy.
 func (r *removedRestore) finishMove(ctx context.Context, t *bulk.Target) error {
-	if r.took.IsZero() {
+	if r.took.IsZero() || r.opts.Wins != WinsMissing && r.opts.Wins != WinsBackup {
 		return nil
 	}
 	if time.Since(r.took) > reservation.MaxMoveTime {

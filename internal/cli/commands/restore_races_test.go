@@ -80,6 +80,23 @@ func TestWritesWaitWhileKeysOfStubMove(t *testing.T) {
 	}
 }
 
+func TestWaitingWriteDoesNotAbortRestoreOverEmptyStub(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		m := bed.singleServer("s1")
+		server := shell{bed, m}
+		server.do("keyspace create ks --mode strong", "put ks/a old", "keyspace rm ks", "put ks/b 1", "del ks/b")
+		m.Disk.SetDelay(20 * time.Millisecond)
+		wait := onceStrong(t, m, func(ks client.Keyspace) {
+			if _, err := ks.Put(t.Context(), "b", []byte("2"), nil); err != nil {
+				t.Error(err)
+			}
+		})
+		server.do("keyspace restore ks")
+		wait()
+		server.values("a=old b=2")
+	})
+}
+
 func TestWritesResumeAfterInterruptedMove(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		m := bed.singleServer("s1")
