@@ -91,6 +91,7 @@ func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 		return err
 	}
 	r.took = time.Now()
+	r.copy.opts.wasEmpty = r.opts.Wins != WinsMissing && r.opts.Wins != WinsBackup // or else checkWins would have failed
 	err := r.createStrong(ctx, t)
 	switch {
 	case errors.Is(err, client.ErrBadRequest): // a node of version 0.5 rejects the option
@@ -120,7 +121,7 @@ func (r *removedRestore) errOtherMode(t *bulk.Target) error {
 
 // checkWins fails if the stub has keys, and the options do not say what to do with those.
 func (r *removedRestore) checkWins(ctx context.Context, stub *bulk.Target) error {
-	if r.opts.Wins == WinsMissing || r.opts.Wins == WinsBackup {
+	if r.opts.Wins == WinsMissing || r.opts.Wins == WinsBackup || r.copy.opts.wasEmpty {
 		return nil
 	}
 	for _, err := range stub.Keyspace.List(ctx, "", &client.ListOptions{Limit: 1, KeysOnly: true}) {
@@ -222,10 +223,9 @@ func (r *removedRestore) outdatedKeys(ctx context.Context, t, stub *bulk.Target)
 	return keys, nil
 }
 
-// finishMove lets the writes to t continue, which have waited since takeName. If the restore needs t
-// to be empty, they wait until it has checked that and started the epoch of the copy.
+// finishMove lets the writes to t continue, which have waited since takeName.
 func (r *removedRestore) finishMove(ctx context.Context, t *bulk.Target) error {
-	if r.took.IsZero() || r.opts.Wins != WinsMissing && r.opts.Wins != WinsBackup {
+	if r.took.IsZero() {
 		return nil
 	}
 	if time.Since(r.took) > reservation.MaxMoveTime {

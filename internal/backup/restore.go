@@ -60,6 +60,7 @@ type RestoreOptions struct {
 	// RestoreRemoved sets these fields.
 	settings *describe.Policy // overrides what Wins implies
 	shadow   bool             // see client.EpochOptions.Shadow
+	wasEmpty bool             // the restore has created the strong keyspace, so its keys are newer, and need no Wins
 }
 
 func (o *RestoreOptions) validate() error {

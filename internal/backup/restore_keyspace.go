@@ -66,6 +66,9 @@ func (k *keyspaceRestore) state(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("%w: the keyspace is %s here, but %s in the backup; restore it under an unused name, remove the existing keyspace, or exclude it with %s",
 			client.ErrConflict, mode, k.part.Keyspace.Mode, k.opts.Names.Keyspaces)
 	}
+	if k.opts.wasEmpty {
+		return StateEmpty, nil
+	}
 	fences, err := k.target.Fences(ctx, 0)
 	if err != nil {
 		return "", err

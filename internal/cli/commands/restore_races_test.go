@@ -91,9 +91,16 @@ func TestWaitingWriteDoesNotAbortRestoreOverEmptyStub(t *testing.T) {
 				t.Error(err)
 			}
 		})
+		waitForStraggler := onceStrong(t, m, func(client.Keyspace) {
+			time.Sleep(200 * time.Millisecond)
+			if _, err := client.NewKeyspace(m.Client(nil), "ks"+client.EventualSuffix).Put(t.Context(), "c", []byte("3"), nil); err != nil {
+				t.Error(err)
+			}
+		})
 		server.do("keyspace restore ks")
 		wait()
-		server.values("a=old b=2")
+		waitForStraggler()
+		server.values("a=old b=2 c=3")
 	})
 }
 
