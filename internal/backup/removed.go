@@ -35,11 +35,11 @@ type RemovedOptions struct {
 
 // A removedRestore is the state of one [RestoreRemoved].
 type removedRestore struct {
-	conn    *bulk.Conn
-	opts    RemovedOptions
-	removed *client.RemovedKeyspace
-	kept    original.Inventory
-	took    time.Time // when takeName began to take the name from a stub; zero if it has not
+	conn      *bulk.Conn
+	opts      RemovedOptions
+	removed   *client.RemovedKeyspace
+	kept      original.Inventory
+	moveStart time.Time // when takeName began to take the name from a stub; zero if it has not
 
 	// These fields are set by openCopy.
 	copy   *Restore

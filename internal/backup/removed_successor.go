@@ -90,8 +90,8 @@ func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 	if err := r.checkWins(ctx, t); err != nil {
 		return err
 	}
-	r.took = time.Now()
-	r.copy.opts.wasEmpty = r.opts.Wins != WinsMissing && r.opts.Wins != WinsBackup // or else checkWins would have failed
+	r.moveStart = time.Now()
+	r.copy.opts.countsAsEmpty = !r.opts.merges() // or else checkWins would have failed
 	err := r.createStrong(ctx, t)
 	switch {
 	case errors.Is(err, client.ErrBadRequest): // a node of version 0.5 rejects the option
@@ -121,7 +121,7 @@ func (r *removedRestore) errOtherMode(t *bulk.Target) error {
 
 // checkWins fails if the stub has keys, and the options do not say what to do with those.
 func (r *removedRestore) checkWins(ctx context.Context, stub *bulk.Target) error {
-	if r.opts.Wins == WinsMissing || r.opts.Wins == WinsBackup || r.copy.opts.wasEmpty {
+	if r.opts.merges() || r.copy.opts.countsAsEmpty {
 		return nil
 	}
 	for _, err := range stub.Keyspace.List(ctx, "", &client.ListOptions{Limit: 1, KeysOnly: true}) {
@@ -197,7 +197,7 @@ func (r *removedRestore) absorbStub(ctx context.Context, t *bulk.Target) error {
 // restore may have put it there without knowing of the stub. A client may also have, so neither value may be lost.
 func (r *removedRestore) outdatedKeys(ctx context.Context, t, stub *bulk.Target) (map[string]bool, error) {
 	differing := make(map[uint64]bool) // by the fingerprint in t
-	if r.took.IsZero() && r.opts.Wins == WinsMissing {
+	if r.moveStart.IsZero() && r.opts.Wins == WinsMissing {
 		err := bulk.Compare(t.Keys(ctx, 0), stub.Keys(ctx, 0), func(have, want bulk.KeyState, _ time.Time) error {
 			if len(have.Changes) > 0 && len(want.Changes) > 0 && fingerprint(have) != fingerprint(want) {
 				differing[fingerprint(have)] = true
@@ -225,10 +225,10 @@ func (r *removedRestore) outdatedKeys(ctx context.Context, t, stub *bulk.Target)
 
 // finishMove lets the writes to t continue, which have waited since takeName.
 func (r *removedRestore) finishMove(ctx context.Context, t *bulk.Target) error {
-	if r.took.IsZero() {
+	if r.moveStart.IsZero() {
 		return nil
 	}
-	if time.Since(r.took) > reservation.MaxMoveTime {
+	if time.Since(r.moveStart) > reservation.MaxMoveTime {
 		r.conn.Notef("warning: writes to %s wait for at most %v, and the move took longer; a key that a client has deleted since then may have returned", t.Name(), reservation.MaxMoveTime)
 	}
 	return r.createStrong(ctx, t) // a new epoch ends the wait

@@ -60,8 +60,12 @@ type RestoreOptions struct {
 	// RestoreRemoved sets these fields.
 	settings *describe.Policy // overrides what Wins implies
 	shadow   bool             // see client.EpochOptions.Shadow
-	wasEmpty bool             // the restore has created the strong keyspace, so its keys are newer, and need no Wins
+	// countsAsEmpty means that the restore has found the stub empty. The keys that appear later need no Wins.
+	countsAsEmpty bool
 }
+
+// merges reports whether the restore may write to a keyspace that has keys.
+func (o *RestoreOptions) merges() bool { return o.Wins == WinsBackup || o.Wins == WinsMissing }
 
 func (o *RestoreOptions) validate() error {
 	n := &o.Names

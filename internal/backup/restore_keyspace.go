@@ -66,7 +66,7 @@ func (k *keyspaceRestore) state(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("%w: the keyspace is %s here, but %s in the backup; restore it under an unused name, remove the existing keyspace, or exclude it with %s",
 			client.ErrConflict, mode, k.part.Keyspace.Mode, k.opts.Names.Keyspaces)
 	}
-	if k.opts.wasEmpty {
+	if k.opts.countsAsEmpty {
 		return StateEmpty, nil
 	}
 	fences, err := k.target.Fences(ctx, 0)
@@ -150,20 +150,19 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 	if err != nil {
 		return err
 	}
-	// A strong keyspace that was empty may have been written since. The keys that appear in an eventual one
-	// may instead be older than the backup, or be counters and sets, with which the saved ones have to merge.
-	onlyMissing := k.opts.Wins == WinsMissing || t.Strong != nil && k.opts.Wins != WinsBackup
 	m := bulk.Merger{
-		Target: t, Exact: k.opts.Exact, OnlyMissing: onlyMissing, Override: t.HasSettings(), DryRun: k.opts.DryRun,
+		Target: t, Exact: k.opts.Exact, Override: t.HasSettings(), DryRun: k.opts.DryRun,
+		// Even a keyspace that was empty may have been written since.
+		OnlyMissing: k.opts.Wins != WinsBackup, Combine: !k.opts.merges() && t.Strong == nil,
 		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {
-		merges := k.opts.Wins == WinsBackup || k.opts.Wins == WinsMissing // the eventual keyspace may have keys, even if t is new
-		err = route.Follow(ctx, &m, consulroute.FollowOptions{Override: true, SkipOccupied: !merges, Overwrite: k.opts.Names.WinsBackup})
+		// The eventual keyspace may have keys, even if t is new.
+		err = route.Follow(ctx, &m, consulroute.FollowOptions{Override: true, SkipOccupied: !k.opts.merges(), Overwrite: k.opts.Names.WinsBackup})
 	}
 	switch {
 	case err != nil || summary == nil:
-	case m.Left > m.KeptEqual || route.Partial(): // an old node may have the only copy of those keys
+	case m.Left > m.KeptEqual+m.KeptNewer || route.Partial(): // an old node may have the only copy of those keys
 		k.warnOfOldNodes(t.Conn, "some keys were not restored")
 	default:
 		err = k.supersede(ctx, t.Conn, summary)

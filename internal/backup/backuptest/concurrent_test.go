@@ -21,9 +21,14 @@ import (
 type hookedCaller struct {
 	client.Caller
 	hook func() error
+	// afterCheck, if not nil, is called once a restore has found the keyspace empty, and before it lists the keys.
+	afterCheck func()
 }
 
 func (c hookedCaller) Call(ctx context.Context, call *client.Call) (client.Reply, error) {
+	if call.Op == client.OpSupersede && c.afterCheck != nil {
+		c.afterCheck()
+	}
 	if call.Op == client.OpUpdate || call.Op == client.OpUndo || call.Op == client.OpStrong && call.Changes() {
 		if err := c.hook(); err != nil {
 			return client.Reply{}, err
@@ -45,8 +50,9 @@ func noHook() error { return nil }
 
 // A saved is a backup of the keyspace "ks".
 type saved struct {
-	t    *testing.T
-	file []byte
+	t          *testing.T
+	file       []byte
+	afterCheck func() // see hookedCaller
 }
 
 func save(t *testing.T, m *nodetest.Machine) saved {
@@ -55,7 +61,7 @@ func save(t *testing.T, m *nodetest.Machine) saved {
 	if _, err := m.Node.Backup(t.Context(), &file, nil); err != nil {
 		t.Fatal(err)
 	}
-	return saved{t, file.Bytes()}
+	return saved{t: t, file: file.Bytes()}
 }
 
 // restore returns the report of the keyspace, and the messages.
@@ -71,7 +77,7 @@ func (s saved) restore(m *nodetest.Machine, o backup.RestoreOptions, hook func()
 		dial.AccessToken = m.AdminToken()
 	}
 	var messages strings.Builder
-	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{m.Client(&dial), hook}, Reporter: bulk.Reporter{Messages: &messages}})
+	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{m.Client(&dial), hook, s.afterCheck}, Reporter: bulk.Reporter{Messages: &messages}})
 	if err != nil {
 		return backup.KeyspaceReport{}, messages.String(), err
 	}
@@ -137,6 +143,75 @@ func TestRestoreKeepsKeysThatAreCreatedMeanwhile(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A restore without Wins replaces nothing that clients write after it has found the keyspace empty.
+func TestRestoreCombinesWithConcurrentWrites(t *testing.T) {
+	field := func(name, value string) client.Change {
+		return client.Change{Verb: client.VerbMapPut, Key: "map", Path: []string{name}, Value: []byte(value)}
+	}
+	for _, target := range []string{"absent", "empty", "written before the listing"} {
+		t.Run(target, func(t *testing.T) {
+			runDisaster(t, func(t *testing.T, d *disaster) {
+				update(t, d.survivor, put("value", "saved"), put("same", "1"), put("untouched", "saved"), put("retyped", "saved"),
+					add(client.VerbCounterAdd, "counter", 100), add(client.VerbCounterAdd, "twin", 7), appendTo("log", "saved"),
+					element(client.VerbSetAdd, "set", "saved"), field("a", "saved"), field("b", "saved"))
+				d.converge()
+				d.survivor.Stop()
+				s, m := save(t, d.lost), d.rebuild()
+				write := func() {
+					update(t, m, put("value", "new"), put("same", "1"), element(client.VerbSetAdd, "retyped", "new"),
+						add(client.VerbCounterAdd, "counter", 1), add(client.VerbCounterAdd, "twin", 7), appendTo("log", "new"),
+						element(client.VerbSetAdd, "set", "new"), field("b", "new"), field("c", "new"))
+				}
+				if target != "absent" {
+					if _, err := m.Node.Keyspace(t.Context(), "ks"); err != nil {
+						t.Fatal(err)
+					}
+				}
+				hook := beforeFirstWrite(write)
+				if target == "written before the listing" {
+					s.afterCheck, hook = sync.OnceFunc(write), noHook
+				}
+				r, messages, err := s.restore(m, backup.RestoreOptions{}, hook)
+				if err != nil || r.Put != 5 || r.Equal != 1 || r.Kept != 3 {
+					t.Errorf("got %+v and %v, want 5 keys put, 1 equal and 3 kept", r, err)
+				}
+				for _, key := range []string{"value", "retyped", "twin"} {
+					if !strings.Contains(messages, fmt.Sprintf("skipped %q", key)) || strings.Contains(messages, "warning") {
+						t.Errorf("got the messages %q, want %s listed, and no warning", messages, key)
+					}
+				}
+				// The old node's values must not return beside those that were kept.
+				d.rejoin(m, "counter=101 log=new log=saved map.a=saved map.b=new map.c=new retyped.new same=1 set.new set.saved twin=7 untouched=saved value=new")
+			})
+		})
+	}
+}
+
+func TestRestoreCombinesLargeMapWithConcurrentWrite(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		const fields = 3 * client.MaxUpdateChanges
+		for i := range fields {
+			update(t, d.lost, element(client.VerbMapPut, "map", fmt.Sprintf("%05d", i)))
+		}
+		s, m := save(t, d.lost), d.rebuild()
+		var want []string
+		_, _, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
+			for i := range fields {
+				name, value := fmt.Sprintf("%05d", i), "v"
+				if i%100 == 0 {
+					value = "new"
+					update(t, m, client.Change{Verb: client.VerbMapPut, Key: "map", Path: []string{name}, Value: []byte(value)})
+				}
+				want = append(want, "map."+name+"="+value)
+			}
+		}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantContents(t, m, strings.Join(want, " "))
+	})
 }
 
 // A restore spares a lock that is acquired after its listing, or was renewed with a plain SET. It

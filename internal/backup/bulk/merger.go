@@ -23,6 +23,9 @@ type Merger struct {
 	DryRun      bool // only count the changes
 	Quiet       bool // do not list the protected records
 	CompareKept bool // with OnlyMissing, count KeptEqual
+	// Combine, with OnlyMissing, is for an eventual keyspace that was empty. If a client creates a key first,
+	// the source's adds, elements and log entries are added to the client's. Run then iterates over want twice.
+	Combine bool
 	// AwaitReplicas makes each write to an eventual keyspace wait for the other replicas. Otherwise
 	// the node may accept writes faster than it replicates them, and the others need a slower full copy.
 	AwaitReplicas bool
@@ -36,9 +39,11 @@ type Merger struct {
 	Applied   int // changes written
 	Expired   int // values of the source that had expired
 	KeptEqual int // keys among Left that already matched the source
+	KeptNewer int // with Combine, keys among Left that a client has created first
 
-	skips *SkipList
-	queue *queue
+	skips    *SkipList
+	queue    *queue
+	existing map[string]bool // the keys that are left for combine; nil unless that will run
 }
 
 // Run compares the keys in the keyspace (have) with the keys in the source (want), and
@@ -48,6 +53,9 @@ func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error],
 	m.skips = m.SkipList(m.DryRun)
 	defer m.skips.Close()
 	m.queue = newQueue(ctx, m)
+	if m.Combine {
+		m.existing = make(map[string]bool)
+	}
 	seen := 0
 	err := Compare(have, want, func(have, want KeyState, now time.Time) error {
 		if seen++; seen%ProgressInterval == 0 {
@@ -56,7 +64,10 @@ func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error],
 		}
 		return m.mergeKey(&have, &want, now)
 	})
-	return m.queue.close(err)
+	if err = m.queue.close(err); err != nil || len(m.existing) == 0 {
+		return err
+	}
+	return m.combine(ctx, want)
 }
 
 // Compare calls fn with both states of each key that is in have or want, until fn returns
@@ -87,6 +98,9 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	m.Expired += want.expired
 	switch {
 	case len(want.Changes) == 0 && !m.Exact:
+		return nil
+	case m.Combine && have.exists():
+		m.existing[want.Key] = true
 		return nil
 	case m.OnlyMissing && have.exists():
 		return m.keepOrFinish(have, want, now)
@@ -128,6 +142,11 @@ func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
 		m.count(w)
 		return nil
 	}
+	return m.addElements(have, want, missing, now)
+}
+
+// addElements adds some elements of want, and its deadline, to the existing key have.
+func (m *Merger) addElements(have, want *KeyState, missing []element, now time.Time) error {
 	return m.mergeLarge(have, want, func(yield func(have, want *KeyState) bool) {
 		for s := range want.slicesByTurn(missing) {
 			if !yield(new(KeyState), s) {
@@ -159,7 +178,7 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 		}
 		if !part.Applied { // a client has just created the key
 			whole.Skip(part.Skipped)
-			m.count(whole)
+			m.finish(whole)
 			return nil
 		}
 		m.Applied += len(part.Changes)
@@ -182,6 +201,15 @@ func (m *Merger) replan(w *repair.Write) {
 		return
 	}
 	w.Protect(fromFile)
+}
+
+// finish counts a write that the queue has attempted, unless its key is left for combine.
+func (m *Merger) finish(w *repair.Write) {
+	if conflicted := !w.Applied && w.Skipped == ""; conflicted && m.existing != nil {
+		m.existing[w.Key] = true
+	} else {
+		m.count(w)
+	}
 }
 
 // count adds a write that was executed or skipped to the result.

@@ -217,8 +217,7 @@ func (r *Route) follow(ctx context.Context, m *bulk.Merger, mount consulmount.Mo
 	t.Conn.Notef("%s: the keys under %q go to keyspace %s, which serves that Consul prefix now", mount.Strong, mount.Prefix, mount.Keyspace)
 	skips := t.SkipList(m.DryRun)
 	defer skips.Close()
-	onlyMissing := m.OnlyMissing && !o.SkipOccupied // a key that reaches the empty keyspace may be older than the file
-	follower := bulk.Merger{Target: t, Exact: m.Exact, OnlyMissing: onlyMissing, Override: o.Override && t.HasSettings(), DryRun: m.DryRun}
+	follower := bulk.Merger{Target: t, Exact: m.Exact, OnlyMissing: m.OnlyMissing, Override: o.Override && t.HasSettings(), DryRun: m.DryRun}
 	follower.Skip = func(have, want bulk.KeyState, _ []client.Change) bool {
 		keep := len(want.Changes) == 0 && (!named || !isConsulKey(&have))
 		if keep && isConsulKey(&have) {
