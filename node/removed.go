@@ -9,6 +9,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/original"
@@ -53,6 +54,7 @@ func (n *Node) newRemoved() *removed.Keeper {
 			}
 			return v, members
 		},
+		Links:   func() []gossip.LinkStats { return n.replicas.Get(holdings.Members).Keyspace.Links() },
 		Secured: n.Secured,
 		Leaving: n.end.draining.Load,
 		Now:     n.cfg.now,
@@ -120,6 +122,7 @@ func (n *Node) RemoveKeyspace(ctx context.Context, name string) error {
 	if period == 0 {
 		return n.removeAndErase(ctx, &system.Erasure{Generation: g, Removed: true, Implied: true})
 	}
+	period += n.removed.ClockLag()
 	rm.Until = rm.At.Add(period)
 	if seen != nil {
 		if err := n.registry.PutSeen(g, seen, period); err != nil {

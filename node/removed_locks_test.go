@@ -119,6 +119,42 @@ func TestReservationsEndAfterClockCorrection(t *testing.T) {
 	})
 }
 
+// The only voter removes the keyspace while its clock is behind, which is then corrected.
+func TestRemovalBySlowClockLastsItsFullTime(t *testing.T) {
+	t.Parallel()
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const ttl, period = time.Minute, 5 * time.Minute
+		ctx, m := t.Context(), cluster.Form(nodetest.Shape{Servers: 1, Agents: 2})[0]
+		check := func(when string, wantLock, wantRestorable bool) {
+			t.Helper()
+			session := must(m.Node.StrongCall(ctx, "ks", &client.StrongCall{Kind: client.CallGrant, TTL: ttl.Milliseconds()})).Session
+			for kind, try := range lockKinds {
+				if got, err := try(within(t, time.Second), m.Node, session, "held"); got != wantLock {
+					t.Errorf("the %s lock %s: got %t, %v; want %t", kind, when, got, err, wantLock)
+				}
+			}
+			if removals := must(m.Node.RemovedKeyspaces(ctx, "ks")); (len(removals) > 0) != wantRestorable {
+				t.Errorf("%s, the removals are %+v", when, removals)
+			}
+		}
+		cluster.CreateStrong("ks", 1)
+		must(m.Node.ChangeSettings(ctx, "ks", client.SettingsChange{History: new(period.String())}))
+		m.SkewClock(-10 * time.Minute)
+		nodetest.Settle(time.Minute)
+		check("before the removal", true, false)
+		mustRemove(t, m.Node, "ks")
+		nodetest.Settle(time.Second)
+		m.SkewClock(0)
+		cluster.CreateStrong("ks", 1)
+		nodetest.Settle(ttl - 15*time.Second)
+		check("within the TTL", false, true)
+		nodetest.Settle(period - ttl)
+		check("within the history period", true, true)
+		nodetest.Settle(2 * ttl)
+		check("after the history period", true, false)
+	})
+}
+
 func TestEveryRemovalReservesEarly(t *testing.T) {
 	for _, way := range []string{"remove", "erase"} {
 		for i := range 2 { // only one of the servers is a voter

@@ -14,9 +14,11 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/machine"
+	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/backup"
 	"github.com/meshkv/meshkv/internal/backup/original"
 	"github.com/meshkv/meshkv/internal/base/wait"
+	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
 	"github.com/meshkv/meshkv/node/internal/forward"
 	"github.com/meshkv/meshkv/node/internal/history"
@@ -48,7 +50,9 @@ type Config struct {
 	// HasReplica reports whether this node has an open replica of an eventual keyspace.
 	HasReplica func(holdings.ID) bool
 	// Live returns this node's state of a strong keyspace or nil, and the servers that replicate it.
-	Live    func(system.Generation) (v *machine.View, members []string)
+	Live func(system.Generation) (v *machine.View, members []string)
+	// Links returns this node's links to other members.
+	Links   func() []gossip.LinkStats
 	Secured func() bool
 	Leaving func() bool
 	Now     func() time.Time
@@ -64,6 +68,22 @@ type Keeper struct {
 
 // New returns a Keeper with the copies that are on disk.
 func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, store: openStore(cfg.Dir, cfg.Logger)} }
+
+// ClockLag returns how far this node's clock is behind the median clock of its linked peers, or 0 if that is
+// within the normal drift. The records of a removal have to last that much longer, because they expire by each reader's clock.
+func (k *Keeper) ClockLag() time.Duration {
+	var offsets []time.Duration
+	for _, l := range k.cfg.Links() {
+		if l.Heard {
+			offsets = append(offsets, l.ClockOffset)
+		}
+	}
+	// Even a single peer counts, because it is safer to keep a record too long.
+	if median, _ := gossip.ClockOff(offsets, 0); median > keyspace.MaxClockDrift/2 {
+		return median
+	}
+	return 0
+}
 
 // SaveStrong implements host.Config.Removed.
 func (k *Keeper) SaveStrong(id string, last func() (*machine.View, machine.Revision, error)) {

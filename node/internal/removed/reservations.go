@@ -60,7 +60,7 @@ const cannotReserve = "cannot reserve the locks of a removed keyspace, so a new 
 func (k *Keeper) reserveLive(g system.Generation) (others []string, err error) {
 	v, members := k.cfg.Live(g)
 	if v != nil {
-		return nil, k.reserve(g, "before/"+k.cfg.Name, v, k.cfg.Now())
+		return nil, k.reserve(g, "before/"+k.cfg.Name, v, k.cfg.Now().Add(k.ClockLag()))
 	}
 	return slices.DeleteFunc(k.members(), func(name string) bool { return !slices.Contains(members, name) }), nil
 }
@@ -144,9 +144,10 @@ func (k *Keeper) reserve(g system.Generation, source string, v *machine.View, re
 	if omitted += omittedBlocks; omitted > 0 {
 		k.cfg.Logger.Warn("a removed keyspace had too many locks, blocks and leased keys to reserve them all", "keyspace", g.Name, "omitted", omitted)
 	}
+	lag := max(renewed.Sub(k.cfg.Now()), 0) // a TTL counts from this node's time
 	return errors.Join(
-		k.cfg.Registry.PutReservations(g, source, table, end.Sub(renewed)),
-		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(renewed)))
+		k.cfg.Registry.PutReservations(g, source, table, end.Sub(renewed)+lag),
+		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(renewed)+lag))
 }
 
 func reservationsOf(v *machine.View, renewed time.Time) *reservation.Builder {
