@@ -70,6 +70,9 @@ type Call struct {
 	// OnlyMissing makes an OpUpdate fail with ErrConflict if one of its keys exists at the node that
 	// executes it. It exists for restores. Nodes of version 0.5 or earlier ignore the field.
 	OnlyMissing bool
+	// Combine relaxes OnlyMissing: the update may add to an existing counter, set or map. It omits the
+	// elements, fields and deadline that the key already has.
+	Combine bool
 
 	// Author says who has made a write that one node forwards to another, for the keyspace's
 	// history. In the call of a client, nodes ignore any value other than the mark of a restore.

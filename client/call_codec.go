@@ -43,6 +43,7 @@ const (
 	flagOneKey
 	flagHideSiblings
 	flagExpectStrong
+	flagCombine
 )
 
 // requestFields returns the number of fields that follow the header of a request, given
@@ -340,7 +341,8 @@ func (c *coder) typed(v *Call, layout op.Request) {
 	default:
 		o := orNew(c, &v.Update)
 		outer := c.open(4, 0)
-		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong}, bit{flagIfAbsent, &v.OnlyMissing})
+		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong},
+			bit{flagIfAbsent, &v.OnlyMissing}, bit{flagCombine, &v.Combine})
 		text(c, &o.After)
 		c.acks(&o.Acks)
 		each(c, &v.Steps, (*coder).change)

@@ -159,7 +159,7 @@ func (c *Call) On(ctx context.Context, ks Keyspace) (r Reply, err error) {
 		r.Deleted, r.Version = d.Deleted, d.Version
 	case OpUpdate:
 		if c.OnlyMissing {
-			ctx = op.WithOnlyMissing(ctx)
+			ctx = op.WithOnlyMissing(ctx, c.Combine)
 		}
 		r.Version, err = ks.Update(ctx, c.Steps, c.Update)
 	case OpView:

@@ -11,7 +11,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
-	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
 
@@ -49,16 +48,18 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 		return client.Version{}, err
 	}
 	var dot crdt.Dot
-	merged, onlyMissing := op.IsMerged(ctx), op.IsOnlyMissing(ctx)
+	merged := op.IsMerged(ctx)
+	onlyMissing, combine := op.OnlyMissing(ctx)
 	err = k.writeBatch(ctx, now, len(changes), concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		for i := range changes {
 			c := &changes[i]
 			if annotates(c) || k.resolutions.get(c.Key) != nil {
 				k.trimExpired(c.Key, now)
 			}
-			// The map of flags belongs to the other keys of the update, so their condition covers it.
-			if onlyMissing && c.Key != managed.ConsulFlagsKey && k.visibleSibling(c.Key) != nil {
-				return fmt.Errorf("%w: key %.100q exists", client.ErrConflict, c.Key)
+		}
+		if onlyMissing {
+			if changes, err = k.missingOnly(changes, combine, now.UnixMilli()); err != nil {
+				return err
 			}
 		}
 		dot, _, err = k.rep.Update(now, h, k.lifetimes.visible, func(d *crdt.Draft) error {

@@ -91,7 +91,7 @@ func (r *removedRestore) takeName(ctx context.Context, t *bulk.Target) error {
 		return err
 	}
 	r.moveStart = time.Now()
-	r.copy.opts.countsAsEmpty = !r.opts.merges() // or else checkWins would have failed
+	r.copy.opts.countsAsEmpty = !r.opts.allowsKeys() // or else checkWins would have failed
 	err := r.createStrong(ctx, t)
 	switch {
 	case errors.Is(err, client.ErrBadRequest): // a node of version 0.5 rejects the option
@@ -121,7 +121,7 @@ func (r *removedRestore) errOtherMode(t *bulk.Target) error {
 
 // checkWins fails if the stub has keys, and the options do not say what to do with those.
 func (r *removedRestore) checkWins(ctx context.Context, stub *bulk.Target) error {
-	if r.opts.merges() || r.copy.opts.countsAsEmpty {
+	if r.opts.allowsKeys() || r.copy.opts.countsAsEmpty {
 		return nil
 	}
 	for _, err := range stub.Keyspace.List(ctx, "", &client.ListOptions{Limit: 1, KeysOnly: true}) {

@@ -64,8 +64,8 @@ type RestoreOptions struct {
 	countsAsEmpty bool
 }
 
-// merges reports whether the restore may write to a keyspace that has keys.
-func (o *RestoreOptions) merges() bool { return o.Wins == WinsBackup || o.Wins == WinsMissing }
+// allowsKeys reports whether the restore may write to a keyspace that has keys.
+func (o *RestoreOptions) allowsKeys() bool { return o.Wins == WinsBackup || o.Wins == WinsMissing }
 
 func (o *RestoreOptions) validate() error {
 	n := &o.Names

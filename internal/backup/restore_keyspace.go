@@ -153,12 +153,12 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 	m := bulk.Merger{
 		Target: t, Exact: k.opts.Exact, Override: t.HasSettings(), DryRun: k.opts.DryRun,
 		// Even a keyspace that was empty may have been written since.
-		OnlyMissing: k.opts.Wins != WinsBackup, Combine: !k.opts.merges() && t.Strong == nil,
+		OnlyMissing: k.opts.Wins != WinsBackup, Combine: !k.opts.allowsKeys() && t.Strong == nil,
 		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {
 		// The eventual keyspace may have keys, even if t is new.
-		err = route.Follow(ctx, &m, consulroute.FollowOptions{Override: true, SkipOccupied: !k.opts.merges(), Overwrite: k.opts.Names.WinsBackup})
+		err = route.Follow(ctx, &m, consulroute.FollowOptions{Override: true, SkipOccupied: !k.opts.allowsKeys(), Overwrite: k.opts.Names.WinsBackup})
 	}
 	switch {
 	case err != nil || summary == nil:

@@ -23,8 +23,8 @@ type Merger struct {
 	DryRun      bool // only count the changes
 	Quiet       bool // do not list the protected records
 	CompareKept bool // with OnlyMissing, count KeptEqual
-	// Combine, with OnlyMissing, is for an eventual keyspace that was empty. If a client creates a key first,
-	// the source's adds, elements and log entries are added to the client's. Run then iterates over want twice.
+	// Combine, with OnlyMissing, is for an eventual keyspace that was empty. If a client creates a key first, the
+	// merge adds the missing elements to a set or map, and lists any other key that it cannot add to.
 	Combine bool
 	// AwaitReplicas makes each write to an eventual keyspace wait for the other replicas. Otherwise
 	// the node may accept writes faster than it replicates them, and the others need a slower full copy.
@@ -41,21 +41,17 @@ type Merger struct {
 	KeptEqual int // keys among Left that already matched the source
 	KeptNewer int // with Combine, keys among Left that a client has created first
 
-	skips    *SkipList
-	queue    *queue
-	existing map[string]bool // the keys that are left for combine; nil unless that will run
+	skips *SkipList
+	queue *queue
 }
 
 // Run compares the keys in the keyspace (have) with the keys in the source (want), and
 // writes the differences. Both must be in byte order. total is the number of keys in want.
 func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error], total int) error {
 	defer m.Conn.ShowProgress("")
-	m.skips = m.SkipList(m.DryRun)
+	m.skips = m.SkipList(m.DryRun || m.Combine) // a later dry run would find the keyspace occupied
 	defer m.skips.Close()
 	m.queue = newQueue(ctx, m)
-	if m.Combine {
-		m.existing = make(map[string]bool)
-	}
 	seen := 0
 	err := Compare(have, want, func(have, want KeyState, now time.Time) error {
 		if seen++; seen%ProgressInterval == 0 {
@@ -64,10 +60,7 @@ func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error],
 		}
 		return m.mergeKey(&have, &want, now)
 	})
-	if err = m.queue.close(err); err != nil || len(m.existing) == 0 {
-		return err
-	}
-	return m.combine(ctx, want)
+	return m.queue.close(err)
 }
 
 // Compare calls fn with both states of each key that is in have or want, until fn returns
@@ -96,11 +89,14 @@ func Compare(have, want iter.Seq2[KeyState, error], fn func(have, want KeyState,
 // source (want), and queues or counts it.
 func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	m.Expired += want.expired
+	if m.Combine && have.Kind == want.Kind && isCollection(want.Kind) {
+		have = new(KeyState) // the node omits the elements that exist
+	}
 	switch {
 	case len(want.Changes) == 0 && !m.Exact:
 		return nil
 	case m.Combine && have.exists():
-		m.existing[want.Key] = true
+		m.count(&repair.Write{Key: want.Key})
 		return nil
 	case m.OnlyMissing && have.exists():
 		return m.keepOrFinish(have, want, now)
@@ -126,8 +122,8 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 }
 
 // lacksElements is the reason for keeping a set or map that an interrupted repair or a damaged disk may have left incomplete.
-const lacksElements undo.Reason = "it lacks some of the saved elements; unless a client has removed them, restore only this keyspace again with --as COPY, " +
-	"and add the missing ones from COPY with 'meshkv set add' or 'meshkv map put' (--wins backup would discard all newer elements and values)"
+const lacksElements undo.Reason = "it lacks some of the saved elements; unless a client has removed them, restore only this keyspace again with --as NAME, " +
+	"and add the missing ones from there with 'meshkv set add' or 'meshkv map put' (--wins backup would discard all newer elements and values)"
 
 // keepOrFinish leaves an existing key alone, unless an interrupted repair has written only a part of it.
 func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
@@ -142,11 +138,6 @@ func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
 		m.count(w)
 		return nil
 	}
-	return m.addElements(have, want, missing, now)
-}
-
-// addElements adds some elements of want, and its deadline, to the existing key have.
-func (m *Merger) addElements(have, want *KeyState, missing []element, now time.Time) error {
 	return m.mergeLarge(have, want, func(yield func(have, want *KeyState) bool) {
 		for s := range want.slicesByTurn(missing) {
 			if !yield(new(KeyState), s) {
@@ -178,7 +169,7 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 		}
 		if !part.Applied { // a client has just created the key
 			whole.Skip(part.Skipped)
-			m.finish(whole)
+			m.count(whole)
 			return nil
 		}
 		m.Applied += len(part.Changes)
@@ -203,17 +194,15 @@ func (m *Merger) replan(w *repair.Write) {
 	w.Protect(fromFile)
 }
 
-// finish counts a write that the queue has attempted, unless its key is left for combine.
-func (m *Merger) finish(w *repair.Write) {
-	if conflicted := !w.Applied && w.Skipped == ""; conflicted && m.existing != nil {
-		m.existing[w.Key] = true
-	} else {
-		m.count(w)
-	}
-}
+// createdMeanwhile is the reason for keeping a key with Combine.
+const createdMeanwhile undo.Reason = "it was written during the restore; to read the saved value, restore only this keyspace again with --as NAME"
 
 // count adds a write that was executed or skipped to the result.
 func (m *Merger) count(w *repair.Write) {
+	if m.Combine && w.Action == "" && w.Skipped == "" {
+		w.Skipped = createdMeanwhile
+		m.KeptNewer++
+	}
 	m.Count(w.Action)
 	if w.Applied {
 		m.Applied += len(w.Changes)

@@ -92,7 +92,7 @@ func (q *queue) finish(writes []*repair.Write, err error) {
 	q.err = cmp.Or(q.err, err)
 	for _, w := range writes {
 		if !w.Pending() {
-			q.merger.finish(w)
+			q.merger.count(w)
 		}
 	}
 }

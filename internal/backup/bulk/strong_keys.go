@@ -64,11 +64,6 @@ func (t *Target) Contents(ctx context.Context) iter.Seq2[KeyState, error] {
 	case t.Absent:
 		return func(func(KeyState, error) bool) {}
 	}
-	return t.eventualContents(ctx)
-}
-
-// eventualContents is like Contents for an eventual keyspace that exists by now.
-func (t *Target) eventualContents(ctx context.Context) iter.Seq2[KeyState, error] {
 	return t.withFlags(ctx, GroupByKey(client.Contents(ctx, t.Keyspace)))
 }
 

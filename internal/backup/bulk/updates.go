@@ -52,7 +52,9 @@ func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []b
 	return append(applied, rest...), err
 }
 
-func (s *updates) isConditional(w *repair.Write) bool { return s.merger.OnlyMissing && !w.Exists }
+func (s *updates) isConditional(w *repair.Write) bool {
+	return s.merger.Combine || s.merger.OnlyMissing && !w.Exists
+}
 
 // write executes changes in as many updates as they need. Only the first has a condition.
 func (s *updates) write(ctx context.Context, changes []client.Change, onlyMissing bool) error {
@@ -92,7 +94,7 @@ func (s *updates) update(ctx context.Context, changes []client.Change, onlyMissi
 	m := s.merger
 	call := &client.Call{
 		Op: client.OpUpdate, Keyspace: m.Name(), Steps: changes, Update: &client.UpdateOptions{Override: m.Override},
-		OnlyMissing: onlyMissing, Author: author.Restore,
+		OnlyMissing: onlyMissing, Combine: onlyMissing && m.Combine, Author: author.Restore,
 	}
 	if m.AwaitReplicas && !s.skipAcks.Load() {
 		var cancel context.CancelFunc

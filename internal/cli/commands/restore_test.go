@@ -435,7 +435,7 @@ func TestAdviceOnIncompleteSetKeepsNewerElements(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		s, file := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}, t.TempDir()+"/backup"
 		s.do("set add ks/set kept lost", "backup "+file, "set rm ks/set lost", "set add ks/set newer")
-		s.expect("restore --wins missing "+file, codeOK, "only this keyspace again with --as COPY.*'meshkv set add'.*--wins backup would discard")
+		s.expect("restore --wins missing "+file, codeOK, "only this keyspace again with --as NAME.*'meshkv set add'.*--wins backup would discard")
 		s.do("restore " + file + " --keyspaces ks --as copy")
 		s.expect("set ls copy/set -o raw", codeOK, "^kept\nlost\n$")
 		s.do("set add ks/set lost")

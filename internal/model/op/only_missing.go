@@ -4,11 +4,14 @@ import "context"
 
 type onlyMissingKey struct{}
 
-// WithOnlyMissing returns a context for an update that fails if one of its keys exists; see
-// client.Call.OnlyMissing.
-func WithOnlyMissing(ctx context.Context) context.Context {
-	return context.WithValue(ctx, onlyMissingKey{}, true)
+// WithOnlyMissing returns a context for an update that replaces nothing; see client.Call.OnlyMissing
+// and client.Call.Combine.
+func WithOnlyMissing(ctx context.Context, combine bool) context.Context {
+	return context.WithValue(ctx, onlyMissingKey{}, combine)
 }
 
-// IsOnlyMissing reports whether ctx derives from [WithOnlyMissing].
-func IsOnlyMissing(ctx context.Context) bool { return ctx.Value(onlyMissingKey{}) != nil }
+// OnlyMissing reports whether ctx derives from [WithOnlyMissing], and with which argument.
+func OnlyMissing(ctx context.Context) (onlyMissing, combine bool) {
+	combine, onlyMissing = ctx.Value(onlyMissingKey{}).(bool)
+	return onlyMissing, combine
+}

@@ -78,8 +78,8 @@ func (k *Keeper) ClockLag() time.Duration {
 			offsets = append(offsets, l.ClockOffset)
 		}
 	}
-	// Even a single peer counts, because it is safer to keep a record too long.
-	if median, _ := gossip.ClockOff(offsets, 0); median > keyspace.MaxClockDrift/2 {
+	// With a single peer, either clock may be the wrong one.
+	if median, _ := gossip.ClockOff(offsets, 0); len(offsets) > 1 && median > keyspace.MaxClockDrift/2 {
 		return median
 	}
 	return 0
