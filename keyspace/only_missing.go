@@ -14,20 +14,27 @@ var combinable = map[client.Verb]crdt.Kind{
 	client.VerbCounterAdd: crdt.KindCounter, client.VerbSetAdd: crdt.KindSet, client.VerbMapPut: crdt.KindMap,
 }
 
-// missingOnly returns the changes to execute for an update with client.Call.OnlyMissing. The caller must hold k.mu.
-func (k *Keyspace) missingOnly(changes []client.Change, combine bool, nowMs int64) ([]client.Change, error) {
+// A missingFilter implements client.Call.OnlyMissing for one update. Its caller must hold k.mu.
+type missingFilter struct {
+	k       *Keyspace
+	combine bool
+	nowMs   int64
+}
+
+// apply returns the changes to execute.
+func (f missingFilter) apply(changes []client.Change) ([]client.Change, error) {
 	missing := make([]client.Change, 0, len(changes))
 	for _, c := range changes {
-		switch shown := k.visibleSibling(c.Key); {
+		switch shown := f.k.visibleSibling(c.Key); {
 		case shown == nil:
 		case c.Key == managed.ConsulFlagsKey: // it belongs to the other keys of the update, so their condition covers it
-		case combine && c.Verb == client.VerbExpire:
-			if k.resolutions.get(c.Key).KeyDeadline(shown) != 0 {
+		case f.combine && c.Verb == client.VerbExpire:
+			if f.k.resolutions.get(c.Key).KeyDeadline(shown) != 0 {
 				continue
 			}
-		case !combine || combinable[c.Verb] != shown.Kind:
+		case !f.combine || combinable[c.Verb] != shown.Kind:
 			return nil, fmt.Errorf("%w: key %.100q exists", client.ErrConflict, c.Key)
-		case k.hasElement(&c, nowMs):
+		case f.hasElement(&c):
 			continue
 		}
 		missing = append(missing, c)
@@ -36,10 +43,10 @@ func (k *Keyspace) missingOnly(changes []client.Change, combine bool, nowMs int6
 }
 
 // hasElement reports whether the element or field that c adds exists, or a value takes the place of a parent field.
-func (k *Keyspace) hasElement(c *client.Change, nowMs int64) bool {
+func (f missingFilter) hasElement(c *client.Change) bool {
 	switch c.Verb {
 	case client.VerbSetAdd:
-		for next := range k.visibleFrom(c.Key, c.Path[0], crdt.KindSet, nowMs) {
+		for next := range f.k.visibleFrom(c.Key, c.Path[0], crdt.KindSet, f.nowMs) {
 			return next.Path == c.Path[0]
 		}
 	case client.VerbMapPut:
@@ -47,10 +54,10 @@ func (k *Keyspace) hasElement(c *client.Change, nowMs int64) bool {
 		if err != nil {
 			return false // the write reports the error
 		}
-		if k.shadowedByParent(c.Key, path, c.Path, nowMs) {
+		if f.k.shadowedByParent(c.Key, path, c.Path, f.nowMs) {
 			return true
 		}
-		for next := range k.visibleFrom(c.Key, path, crdt.KindMap, nowMs) {
+		for next := range f.k.visibleFrom(c.Key, path, crdt.KindMap, f.nowMs) {
 			return strings.HasPrefix(next.Path, path)
 		}
 	}

@@ -58,7 +58,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 			}
 		}
 		if onlyMissing {
-			if changes, err = k.missingOnly(changes, combine, now.UnixMilli()); err != nil {
+			if changes, err = (missingFilter{k, combine, now.UnixMilli()}).apply(changes); err != nil {
 				return err
 			}
 		}
