@@ -24,7 +24,7 @@ type Merger struct {
 	Quiet       bool // do not list the protected records
 	CompareKept bool // with OnlyMissing, count KeptEqual
 	// Combine, with OnlyMissing, is for an eventual keyspace that was empty. If a client creates a key first, the
-	// merge adds the missing elements to a set or map, and lists any other key that it cannot add to.
+	// merge adds the missing elements to a set or map, and to a counter if Absent is true. It lists any other key.
 	Combine bool
 	// AwaitReplicas makes each write to an eventual keyspace wait for the other replicas. Otherwise
 	// the node may accept writes faster than it replicates them, and the others need a slower full copy.
@@ -195,7 +195,8 @@ func (m *Merger) replan(w *repair.Write) {
 }
 
 // createdMeanwhile is the reason for keeping a key with Combine.
-const createdMeanwhile undo.Reason = "it was written during the restore; to read the saved value, restore only this keyspace again with --as NAME"
+const createdMeanwhile undo.Reason = "it appeared during the restore; read the saved value by restoring only this keyspace with --as NAME, " +
+	"and if it is a counter, add that with 'meshkv counter add'"
 
 // count adds a write that was executed or skipped to the result.
 func (m *Merger) count(w *repair.Write) {

@@ -144,7 +144,7 @@ func (k *Keeper) reserve(g system.Generation, source string, v *machine.View, re
 	if omitted += omittedBlocks; omitted > 0 {
 		k.cfg.Logger.Warn("a removed keyspace had too many locks, blocks and leased keys to reserve them all", "keyspace", g.Name, "omitted", omitted)
 	}
-	lag := max(renewed.Sub(k.cfg.Now()), 0) // a TTL counts from this node's time
+	lag := max(renewed.Sub(k.cfg.Now()), 0) // renewed may include ClockLag, but a record's TTL starts at this node's time
 	return errors.Join(
 		k.cfg.Registry.PutReservations(g, source, table, end.Sub(renewed)+lag),
 		k.cfg.Registry.PutReservations(g, source+"/blocks", blocks, blocksEnd.Sub(renewed)+lag))
