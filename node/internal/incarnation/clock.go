@@ -2,7 +2,6 @@ package incarnation
 
 import (
 	"log/slog"
-	"maps"
 	"slices"
 	"time"
 
@@ -67,12 +66,7 @@ func (m *Manager) neededClockRepair() clockRepair {
 
 // peersAgreeWithClock reports whether the median clock of the linked peers is close to this node's.
 func (m *Manager) peersAgreeWithClock() bool {
-	offsets := make(map[gossip.PeerID]time.Duration)
-	for _, l := range m.cfg.Replicas.Get(holdings.Members).Keyspace.Links() {
-		if l.Heard {
-			offsets[l.Peer] = l.ClockOffset
-		}
-	}
-	sorted := slices.Sorted(maps.Values(offsets))
-	return len(sorted) > 0 && sorted[len(sorted)/2].Abs() < time.Minute
+	offsets := gossip.ClockOffsets(m.cfg.Replicas.Get(holdings.Members).Keyspace.Links())
+	slices.Sort(offsets)
+	return len(offsets) > 0 && offsets[len(offsets)/2].Abs() < time.Minute
 }

@@ -72,12 +72,7 @@ func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, store: openStore(cfg.Dir
 // ClockLag returns how far this node's clock is behind the median clock of its linked peers, or 0 if that is
 // within the normal drift. The records of a removal have to last that much longer, because they expire by each reader's clock.
 func (k *Keeper) ClockLag() time.Duration {
-	var offsets []time.Duration
-	for _, l := range k.cfg.Links() {
-		if l.Heard {
-			offsets = append(offsets, l.ClockOffset)
-		}
-	}
+	offsets := gossip.ClockOffsets(k.cfg.Links())
 	// With a single peer, either clock may be the wrong one.
 	if median, _ := gossip.ClockOff(offsets, 0); len(offsets) > 1 && median > keyspace.MaxClockDrift/2 {
 		return median

@@ -2,7 +2,6 @@ package status
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -64,15 +63,11 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 	}
 	all = append(all, r.cfg.Health.QuorumWarnings(time.Now())...)
 
-	offsets := make(map[gossip.PeerID]time.Duration)
+	var links []gossip.LinkStats
 	var perKeyspace []problem.Problem
 	var annotated []string
 	for _, ks := range r.cfg.Replicas.Keyspaces() {
-		for _, l := range ks.Links() {
-			if l.Heard {
-				offsets[l.Peer] = l.ClockOffset
-			}
-		}
+		links = append(links, ks.Links()...)
 		perKeyspace = append(perKeyspace, r.keyspaceWarnings(ks)...)
 		if ks.Annotated() {
 			annotated = append(annotated, ks.Name())
@@ -81,7 +76,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 	if len(annotated) > 0 {
 		all = append(all, oldMemberWarnings(r.cfg.Directory.View().Monitored, annotated)...)
 	}
-	all = slices.Concat(all, clockSkewWarnings(slices.Collect(maps.Values(offsets))), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
+	all = slices.Concat(all, clockSkewWarnings(gossip.ClockOffsets(links)), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
 	problem.AddCaution(all, len(all) > 0 && r.cfg.Health.InMinority())
 	return all
 }

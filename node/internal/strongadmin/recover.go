@@ -1,6 +1,7 @@
 package strongadmin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
+	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/node/internal/system"
@@ -146,7 +148,7 @@ func (a *Admin) checkEpochClock(floor uint64, backup time.Time) error {
 	if behind := backup.Sub(a.cfg.Now()); behind > epochClockTolerance {
 		return fmt.Errorf("%w: the clock of %s is %s behind the time of the backup; %s", client.ErrConflict, a.cfg.Name, behind.Round(time.Second), advice)
 	}
-	if off := a.peerClockOffset().Abs(); off > epochClockTolerance {
+	if off := a.peerClockOffset(); off > epochClockTolerance {
 		return fmt.Errorf("%w: the clock of %s differs from its peers' by %s; %s", client.ErrConflict, a.cfg.Name, off.Round(time.Second), advice)
 	}
 	return nil
@@ -156,17 +158,12 @@ func (a *Admin) checkEpochClock(floor uint64, backup time.Time) error {
 // of peers, it returns the smaller of the two middle offsets, so that one peer with a
 // wrong clock does not outweigh one peer with a correct clock.
 func (a *Admin) peerClockOffset() time.Duration {
-	var offsets []time.Duration
-	for _, l := range a.cfg.Published.Links() {
-		if l.Heard {
-			offsets = append(offsets, l.ClockOffset.Abs())
-		}
-	}
+	offsets := gossip.ClockOffsets(a.cfg.Published.Links())
 	if len(offsets) == 0 {
 		return 0
 	}
-	slices.Sort(offsets)
-	return offsets[(len(offsets)-1)/2]
+	slices.SortFunc(offsets, func(x, y time.Duration) int { return cmp.Compare(x.Abs(), y.Abs()) })
+	return offsets[(len(offsets)-1)/2].Abs()
 }
 
 // StartEpoch prepares a strong keyspace for a restore, by making its revisions and
