@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // A Caller executes calls on keyspaces and on the cluster. Every layer between an
@@ -70,9 +71,10 @@ type Call struct {
 	// OnlyMissing makes an OpUpdate fail with ErrConflict if one of its keys exists at the node that
 	// executes it. It exists for restores. Nodes of version 0.5 or earlier ignore the field.
 	OnlyMissing bool
-	// Combine relaxes OnlyMissing: the update may add to an existing counter, set or map. It omits the
-	// elements, fields and deadline that the key already has.
-	Combine bool
+	// Combine, if not nil, relaxes OnlyMissing: the update may add to an existing counter, set, map or log. It omits
+	// the elements, fields, capacity and deadline that the key already has, and its log entries precede the others.
+	// Without OnlyMissing, it continues a key that an earlier update has begun to restore.
+	Combine *undo.Combine
 
 	// Author says who has made a write that one node forwards to another, for the keyspace's
 	// history. In the call of a client, nodes ignore any value other than the mark of a restore.
@@ -268,7 +270,7 @@ func (c *Call) Scopes() []Scope {
 		if c.Update != nil && c.Update.Override {
 			scopes = append(scopes, Scope{Right: RightAdmin, Keyspace: c.Keyspace})
 		}
-		if c.OnlyMissing {
+		if c.OnlyMissing || c.Combine != nil {
 			for i := range c.Steps {
 				scopes = append(scopes, Scope{Right: RightRead, Keyspace: c.Keyspace, Key: c.Steps[i].Key})
 			}

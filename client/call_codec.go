@@ -43,7 +43,6 @@ const (
 	flagOneKey
 	flagHideSiblings
 	flagExpectStrong
-	flagCombine
 )
 
 // requestFields returns the number of fields that follow the header of a request, given
@@ -340,12 +339,20 @@ func (c *coder) typed(v *Call, layout op.Request) {
 		c.close(outer)
 	default:
 		o := orNew(c, &v.Update)
-		outer := c.open(4, 0)
-		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong},
-			bit{flagIfAbsent, &v.OnlyMissing}, bit{flagCombine, &v.Combine})
+		extra := 0
+		if v.Combine != nil {
+			extra = 2
+		}
+		outer := c.open(4, extra)
+		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong}, bit{flagIfAbsent, &v.OnlyMissing})
 		text(c, &o.After)
 		c.acks(&o.Acks)
 		each(c, &v.Steps, (*coder).change)
+		if c.has(2) {
+			combine := orNew(c, &v.Combine)
+			number(c, &combine.LastWriter)
+			signed(c, &combine.SavedMs)
+		}
 		c.close(outer)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/meshkv/meshkv/client/wire"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 func genValue(t *rapid.T, label string, nilToo bool) []byte {
@@ -111,6 +112,10 @@ func genCall(t *rapid.T) Call {
 		}
 	case OpUpdate:
 		c.Update = &UpdateOptions{Durable: on("durable"), Acks: genAcks(t), Override: on("override"), After: genToken(t), Token: genOut(t)}
+		c.OnlyMissing = on("only missing")
+		if on("combine") {
+			c.Combine = &undo.Combine{LastWriter: rapid.Uint64().Draw(t, "last writer"), SavedMs: rapid.Int64().Draw(t, "saved")}
+		}
 		for range rapid.IntRange(0, 3).Draw(t, "changes") {
 			c.Steps = append(c.Steps, Change{
 				Verb: Verb(rapid.IntRange(0, 255).Draw(t, "verb")), Key: genString(t, "key"), Path: genPath(t), Value: genValue(t, "value", true),

@@ -158,8 +158,8 @@ func (c *Call) On(ctx context.Context, ks Keyspace) (r Reply, err error) {
 		d, err = ks.Delete(ctx, c.Key, c.Delete)
 		r.Deleted, r.Version = d.Deleted, d.Version
 	case OpUpdate:
-		if c.OnlyMissing {
-			ctx = op.WithOnlyMissing(ctx, c.Combine)
+		if c.OnlyMissing || c.Combine != nil {
+			ctx = op.WithCondition(ctx, op.Condition{OnlyMissing: c.OnlyMissing, Combine: c.Combine})
 		}
 		r.Version, err = ks.Update(ctx, c.Steps, c.Update)
 	case OpView:

@@ -5,12 +5,16 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 )
 
 // Cell paths of a log.
 const (
 	entryPrefix = "e" // prefix of an entry's path; HLC, incarnation and seq (24 bytes) follow as the sort key
 	capPath     = "c" // path of the cell that stores the log's capacity
+
+	// restoredPrefix takes the place of entryPrefix in a restored entry. To every version, it is an entry whose HLC is zero.
+	restoredPrefix = entryPrefix + "\x00\x00\x00\x00\x00\x00\x00\x00"
 )
 
 // MaxLogCap is the maximum and default number of entries that a log keeps.
@@ -26,16 +30,36 @@ func (d *Draft) LogAppend(key string, value []byte) error {
 	if err := d.trimLog(key, 1); err != nil {
 		return err
 	}
-	dot := d.nextDot()
-	path := binary.BigEndian.AppendUint64([]byte(entryPrefix), uint64(d.at))
-	path = binary.BigEndian.AppendUint64(path, uint64(dot.Inc))
-	path = binary.BigEndian.AppendUint64(path, dot.Seq)
-	if err := d.add(Cell{Key: key, Path: string(path), Kind: KindLog, Value: value}); err != nil {
+	if err := d.addEntry(key, entryPrefix, value); err != nil {
 		return err
 	}
 	d.logs[key].entries++
 	d.logs[key].appended++
 	return nil
+}
+
+// LogRestore adds an entry from a backup to a log, after the other restored entries and before all appended
+// ones. It removes nothing: reads hide the entries that exceed the capacity, and the next append removes them.
+// Like [Draft.Rewrite], it is not covered by the compatibility promise.
+func (d *Draft) LogRestore(key string, value []byte) error {
+	if err := d.checkKind(key, KindLog); err != nil {
+		return err
+	}
+	delete(d.logs, key)
+	return d.addEntry(key, restoredPrefix, value)
+}
+
+// IsRestoredEntry reports whether [Draft.LogRestore] has written c.
+func IsRestoredEntry(c *Cell) bool {
+	return c.Kind == KindLog && strings.HasPrefix(c.Path, restoredPrefix)
+}
+
+func (d *Draft) addEntry(key, prefix string, value []byte) error {
+	dot := d.nextDot()
+	path := binary.BigEndian.AppendUint64([]byte(prefix), uint64(d.at))
+	path = binary.BigEndian.AppendUint64(path, uint64(dot.Inc))
+	path = binary.BigEndian.AppendUint64(path, dot.Seq)
+	return d.add(Cell{Key: key, Path: string(path), Kind: KindLog, Value: value})
 }
 
 // LogCap sets the number of entries that a log keeps, from 1 to MaxLogCap (the

@@ -49,7 +49,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	}
 	var dot crdt.Dot
 	merged := op.IsMerged(ctx)
-	onlyMissing, combine := op.OnlyMissing(ctx)
+	condition, conditional := op.ConditionOf(ctx)
 	err = k.writeBatch(ctx, now, len(changes), concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		for i := range changes {
 			c := &changes[i]
@@ -57,15 +57,21 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 				k.trimExpired(c.Key, now)
 			}
 		}
-		if onlyMissing {
-			if changes, err = (missingFilter{k, combine, now.UnixMilli()}).apply(changes); err != nil {
+		if conditional {
+			if changes, err = (conditionFilter{condition, k, now.UnixMilli()}).apply(changes); err != nil {
 				return err
 			}
 		}
 		dot, _, err = k.rep.Update(now, h, k.lifetimes.visible, func(d *crdt.Draft) error {
 			d.SetTime(now.UnixMilli())
 			for c := range prefetched(k, changes, func(c *client.Change) string { return c.Key }) {
-				if err := k.change(d, c, now, hideSiblings); err != nil {
+				var err error
+				if c.Verb == client.VerbLogAppend && condition.Combine != nil {
+					err = d.LogRestore(c.Key, c.Value)
+				} else {
+					err = k.change(d, c, now, hideSiblings)
+				}
+				if err != nil {
 					return err
 				}
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/model/provenance"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // A keyspaceRestore restores one keyspace: check examines it, and run writes it.
@@ -143,6 +144,18 @@ func (k *keyspaceRestore) settingsPolicy() describe.Policy {
 	return describe.IfUnset
 }
 
+// combine returns bulk.Merger.Combine. summary is as for restoreKeys.
+func (k *keyspaceRestore) combine(summary *provenance.Summary) *undo.Combine {
+	switch {
+	case k.opts.allowsKeys() || k.target.Strong != nil:
+		return nil
+	case summary == nil || len(summary.Seen) == 0:
+		return new(undo.Combine)
+	}
+	// The node has asked for the provenance, so all of the backup's writers are older than its cluster.
+	return &undo.Combine{LastWriter: uint64(summary.Seen[len(summary.Seen)-1].Inc), SavedMs: k.saved.UnixMilli()}
+}
+
 // restoreKeys writes the keys, and then their provenance, unless its summary is nil.
 func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.Summary) (err error) {
 	t, r := k.target, &k.report
@@ -153,7 +166,7 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 	m := bulk.Merger{
 		Target: t, Exact: k.opts.Exact, Override: t.HasSettings(), DryRun: k.opts.DryRun,
 		// Even a keyspace that was empty may have been written since.
-		OnlyMissing: k.opts.Wins != WinsBackup, Combine: !k.opts.allowsKeys() && t.Strong == nil,
+		OnlyMissing: k.opts.Wins != WinsBackup, Combine: k.combine(summary),
 		AwaitReplicas: r.State != StateOccupied, CompareKept: summary != nil,
 	}
 	if err = route.Run(ctx, &m, t.Contents(ctx)); err == nil {

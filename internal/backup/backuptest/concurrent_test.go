@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -37,11 +37,18 @@ func (c hookedCaller) Call(ctx context.Context, call *client.Call) (client.Reply
 	return c.Caller.Call(ctx, call)
 }
 
-// beforeFirstWrite returns a hook that runs f once.
+// beforeFirstWrite returns a hook that runs f once. Concurrent writes wait on a channel, because
+// virtual time stands still while a goroutine waits for a mutex.
 func beforeFirstWrite(f func()) func() error {
-	once := sync.OnceFunc(f)
+	var started atomic.Bool
+	done := make(chan struct{})
 	return func() error {
-		once()
+		if !started.Swap(true) {
+			defer close(done)
+			f()
+			return nil
+		}
+		<-done
 		return nil
 	}
 }
@@ -52,7 +59,8 @@ func noHook() error { return nil }
 type saved struct {
 	t          *testing.T
 	file       []byte
-	afterCheck func() // see hookedCaller
+	afterCheck func()                            // see hookedCaller
+	wrap       func(client.Caller) client.Caller // if not nil, replaces the restore's connection
 }
 
 func save(t *testing.T, m *nodetest.Machine) saved {
@@ -76,8 +84,12 @@ func (s saved) restore(m *nodetest.Machine, o backup.RestoreOptions, hook func()
 	if m.Node.Secured() {
 		dial.AccessToken = m.AdminToken()
 	}
+	var caller client.Caller = m.Client(&dial)
+	if s.wrap != nil {
+		caller = s.wrap(caller)
+	}
 	var messages strings.Builder
-	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{m.Client(&dial), hook, s.afterCheck}, Reporter: bulk.Reporter{Messages: &messages}})
+	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{caller, hook, s.afterCheck}, Reporter: bulk.Reporter{Messages: &messages}})
 	if err != nil {
 		return backup.KeyspaceReport{}, messages.String(), err
 	}
@@ -143,122 +155,6 @@ func TestRestoreKeepsKeysThatAreCreatedMeanwhile(t *testing.T) {
 			})
 		})
 	}
-}
-
-// A restore without Wins replaces nothing that clients write after it has found the keyspace empty.
-func TestRestoreCombinesWithConcurrentWrites(t *testing.T) {
-	field := func(value string, path ...string) client.Change {
-		return client.Change{Verb: client.VerbMapPut, Key: "map", Path: path, Value: []byte(value)}
-	}
-	for _, c := range []struct {
-		target, counter string
-		skipped         []string
-	}{
-		{"absent", "counter=101", []string{"log", "retyped", "value"}},
-		{"empty", "counter=1", []string{"counter", "log", "retyped", "value"}},
-		{"written before the listing", "counter=1", []string{"counter", "log", "retyped", "value"}},
-	} {
-		t.Run(c.target, func(t *testing.T) {
-			runDisaster(t, func(t *testing.T, d *disaster) {
-				update(t, d.survivor, put("value", "saved"), put("untouched", "saved"), element(client.VerbMapPut, "retyped", "saved"),
-					add(client.VerbCounterAdd, "counter", 100), appendTo("log", "saved"), element(client.VerbSetAdd, "set", "saved"),
-					field("saved", "a"), field("saved", "b"), field("saved", "d", "child"), field("saved", "e"))
-				d.converge()
-				d.survivor.Stop()
-				s, m := save(t, d.lost), d.rebuild()
-				write := func() {
-					update(t, m, put("value", "new"), element(client.VerbSetAdd, "retyped", "new"),
-						add(client.VerbCounterAdd, "counter", 1), appendTo("log", "new"), element(client.VerbSetAdd, "set", "new"),
-						field("new", "b"), field("new", "c"), field("new", "d"), field("new", "e", "child"))
-				}
-				if c.target != "absent" {
-					if _, err := m.Node.Keyspace(t.Context(), "ks"); err != nil {
-						t.Fatal(err)
-					}
-				}
-				hook := beforeFirstWrite(write)
-				if c.target == "written before the listing" {
-					s.afterCheck, hook = sync.OnceFunc(write), noHook
-				}
-				r, messages, err := s.restore(m, backup.RestoreOptions{}, hook)
-				if err != nil || r.Kept != len(c.skipped) || r.Put != r.Keys-r.Kept || strings.Contains(messages, "warning") {
-					t.Errorf("got %+v, %v and the messages %q, want %d keys kept", r, err, messages, len(c.skipped))
-				}
-				for _, key := range c.skipped {
-					if !strings.Contains(messages, fmt.Sprintf("skipped %q", key)) {
-						t.Errorf("got the messages %q, want %s listed", messages, key)
-					}
-				}
-				// The old node's values must not return beside those that were kept.
-				d.rejoin(m, c.counter+" log=new map.a=saved map.b=new map.c=new map.d=new map.e.child=new retyped.new set.new set.saved untouched=saved value=new")
-			})
-		})
-	}
-}
-
-func TestRestoreKeepsConcurrentDeadline(t *testing.T) {
-	runDisaster(t, func(t *testing.T, d *disaster) {
-		expire := func(key string, ttl time.Duration) client.Change {
-			return client.Change{Verb: client.VerbExpire, Key: key, TTL: ttl}
-		}
-		for _, key := range []string{"own", "saved"} {
-			update(t, d.lost, element(client.VerbSetAdd, key, "a"), expire(key, 5*time.Minute))
-		}
-		s, m := save(t, d.lost), d.rebuild()
-		_, _, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
-			update(t, m, element(client.VerbSetAdd, "own", "b"), expire("own", time.Hour), element(client.VerbSetAdd, "saved", "b"))
-		}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		wantContents(t, m, "own.a own.b own saved.a saved.b saved") // each deadline is a change without a value
-		nodetest.Settle(5 * time.Minute)
-		wantContents(t, m, "own.a own.b own")
-	})
-}
-
-func TestRestoreOfSetThatClientHasWritten(t *testing.T) {
-	runDisaster(t, func(t *testing.T, d *disaster) {
-		a := element(client.VerbSetAdd, "set", "a")
-		update(t, d.lost, a)
-		s, m := save(t, d.lost), d.rebuild()
-		a.TTL = time.Minute
-		if _, messages, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() { update(t, m, a) })); err != nil || messages != "" {
-			t.Fatalf("got %v and the messages %q", err, messages)
-		}
-		wantContents(t, m, "set.a")
-		nodetest.Settle(2 * a.TTL)
-		wantContents(t, m, "")
-	})
-}
-
-// A client writes before each update of the restore, to a field that a later update has.
-func TestRestoreCombinesLargeMapWithConcurrentWrite(t *testing.T) {
-	runDisaster(t, func(t *testing.T, d *disaster) {
-		const fields = 3 * client.MaxUpdateChanges
-		for i := range fields {
-			update(t, d.lost, element(client.VerbMapPut, "map", fmt.Sprintf("%05d", i)))
-		}
-		s, m := save(t, d.lost), d.rebuild()
-		written := 0
-		_, _, err := s.restore(m, backup.RestoreOptions{}, func() error {
-			written++
-			update(t, m, client.Change{Verb: client.VerbMapPut, Key: "map", Path: []string{fmt.Sprintf("%05d", fields-written)}, Value: []byte("new")})
-			return nil
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		var want []string
-		for i := range fields {
-			value := "v"
-			if i >= fields-written {
-				value = "new"
-			}
-			want = append(want, fmt.Sprintf("map.%05d=%s", i, value))
-		}
-		wantContents(t, m, strings.Join(want, " "))
-	})
 }
 
 // A restore spares a lock that is acquired after its listing, or was renewed with a plain SET. It

@@ -251,7 +251,7 @@ func TestOldNodeKeepsItsOwnWrites(t *testing.T) {
 				m := d.rebuild()
 				d.restore(s, m, "")
 				wantContents(t, m, "base=15 counter=5 k=1 log=1 set.a zero=5")
-				d.rejoin(m, "base=17 counter=7 k=1|2 late=1 log=2 log=1 session=1 set.a set.b zero=7")
+				d.rejoin(m, "base=17 counter=7 k=1|2 late=1 log=1 log=2 session=1 set.a set.b zero=7")
 			})
 		})
 	}

@@ -18,7 +18,8 @@ import (
 
 // counters is the repair.Store for the counters of a file. A node that has missed the deletion of a
 // counter brings its whole running total back, so adding the saved value would count it twice. Only
-// the history has the deleted totals, so a node that keeps it plans and writes the counters.
+// the history has the deleted totals, so a node that keeps it plans and writes the counters. It writes
+// checkpoints, which also keep concurrent restores from adding up.
 type counters struct {
 	merger *Merger
 	plain  repair.Store // takes the counters if no history is available
@@ -44,7 +45,7 @@ func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []
 		return s.plain.Apply(ctx, batch)
 	}
 	request := s.next.Undo
-	request.Counters = &undo.Counters{OnlyMissing: s.merger.OnlyMissing}
+	request.Counters = &undo.Counters{OnlyMissing: s.merger.OnlyMissing, Combine: s.merger.Combine}
 	for _, w := range batch {
 		request.Counters.Values = append(request.Counters.Values, undo.Counter{Key: []byte(w.Key), N: w.Want.Number, Deadline: w.Want.Deadline})
 	}
@@ -71,11 +72,19 @@ func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []
 		listed[k.Key] = k
 	}
 	for _, w := range batch {
-		if k := listed[w.Key]; k.Action != undo.Put { // the node has already planned it again
+		done, combines := []bool{true}, s.merger.Combine != nil
+		switch k := listed[w.Key]; {
+		case k.Action == undo.Put, combines && k.Reason == "": // without a reason, the counter already has the sum
+		case combines && k.Reason == undo.Changed: // clients add faster than the node can plan, but a plain add needs no plan
+			if done, err = s.plain.Apply(ctx, []*repair.Write{w}); err != nil {
+				return applied, err
+			}
+		default: // the node has already planned it again
 			w.Skip(k.Reason)
 		}
+		applied = append(applied, done...)
 	}
-	return slices.Repeat([]bool{true}, len(batch)), nil
+	return applied, nil
 }
 
 // open selects the node whose history is read.
@@ -103,7 +112,7 @@ func (s *counters) call(ctx context.Context, op client.Operation, o *client.Past
 
 // warn names the members that may count twice, because the history may not have their deleted totals.
 func (s *counters) warn(ctx context.Context) {
-	if s.warned {
+	if s.warned || s.merger.Absent { // a new keyspace has no deleted counters
 		return
 	}
 	s.warned = true

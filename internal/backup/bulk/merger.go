@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/internal/model/revert"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -23,9 +24,9 @@ type Merger struct {
 	DryRun      bool // only count the changes
 	Quiet       bool // do not list the protected records
 	CompareKept bool // with OnlyMissing, count KeptEqual
-	// Combine, with OnlyMissing, is for an eventual keyspace that was empty. If a client creates a key first, the
-	// merge adds the missing elements to a set or map, and to a counter if Absent is true. It lists any other key.
-	Combine bool
+	// Combine, with OnlyMissing, adds to the keys that exist, as client.Call.Combine does, and lists those that it
+	// cannot add to. It is for an eventual keyspace that was empty.
+	Combine *undo.Combine
 	// AwaitReplicas makes each write to an eventual keyspace wait for the other replicas. Otherwise
 	// the node may accept writes faster than it replicates them, and the others need a slower full copy.
 	AwaitReplicas bool
@@ -39,7 +40,7 @@ type Merger struct {
 	Applied   int // changes written
 	Expired   int // values of the source that had expired
 	KeptEqual int // keys among Left that already matched the source
-	KeptNewer int // with Combine, keys among Left that a client has created first
+	KeptNewer int // with Combine, keys among Left that appeared during the merge
 
 	skips *SkipList
 	queue *queue
@@ -49,7 +50,7 @@ type Merger struct {
 // writes the differences. Both must be in byte order. total is the number of keys in want.
 func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error], total int) error {
 	defer m.Conn.ShowProgress("")
-	m.skips = m.SkipList(m.DryRun || m.Combine) // a later dry run would find the keyspace occupied
+	m.skips = m.SkipList(m.DryRun || m.Combine != nil) // a later dry run would find the keyspace occupied
 	defer m.skips.Close()
 	m.queue = newQueue(ctx, m)
 	seen := 0
@@ -89,14 +90,14 @@ func Compare(have, want iter.Seq2[KeyState, error], fn func(have, want KeyState,
 // source (want), and queues or counts it.
 func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	m.Expired += want.expired
-	if m.Combine && have.Kind == want.Kind && isCollection(want.Kind) {
-		have = new(KeyState) // the node omits the elements that exist
+	if m.Combine != nil && have.Kind == want.Kind {
+		have = new(KeyState) // the node decides what to keep
 	}
 	switch {
 	case len(want.Changes) == 0 && !m.Exact:
 		return nil
-	case m.Combine && have.exists():
-		m.count(&repair.Write{Key: want.Key})
+	case m.Combine != nil && have.exists():
+		m.count(&repair.Write{Key: want.Key, Plan: revert.Plan{Skipped: undo.Appeared}})
 		return nil
 	case m.OnlyMissing && have.exists():
 		return m.keepOrFinish(have, want, now)
@@ -187,21 +188,19 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 
 // replan updates a write whose key another client has changed since the listing.
 func (m *Merger) replan(w *repair.Write) {
-	if m.OnlyMissing && w.Exists || w.Action == undo.Delete && !w.Exists {
+	switch {
+	case m.Combine != nil:
+		w.Skip(undo.Appeared)
+	case m.OnlyMissing && w.Exists, w.Action == undo.Delete && !w.Exists:
 		w.Skip("") // the key is as the user wants it
-		return
+	default:
+		w.Protect(fromFile)
 	}
-	w.Protect(fromFile)
 }
-
-// createdMeanwhile is the reason for keeping a key with Combine.
-const createdMeanwhile undo.Reason = "it appeared during the restore; read the saved value by restoring only this keyspace with --as NAME, " +
-	"and if it is a counter, add that with 'meshkv counter add'"
 
 // count adds a write that was executed or skipped to the result.
 func (m *Merger) count(w *repair.Write) {
-	if m.Combine && w.Action == "" && w.Skipped == "" {
-		w.Skipped = createdMeanwhile
+	if w.Skipped == undo.Appeared {
 		m.KeptNewer++
 	}
 	m.Count(w.Action)

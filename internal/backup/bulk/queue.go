@@ -18,7 +18,7 @@ type queue struct {
 	merger   *Merger
 	store    repair.Store
 	batch    repair.Batch
-	counters *counters       // nil unless the keyspace can have deleted counters
+	counters *counters       // nil if plain updates suffice
 	running  []*runningBatch // oldest first
 	err      error           // of the first batch that has failed
 }
@@ -32,7 +32,7 @@ func newQueue(ctx context.Context, m *Merger) *queue {
 	q := &queue{ctx: ctx, merger: m, store: &updates{merger: m}}
 	if m.Strong != nil {
 		q.store = strongStore{m.Target}
-	} else if !m.Absent {
+	} else if !m.Absent || m.Combine != nil {
 		q.counters = &counters{merger: m, plain: q.store}
 	}
 	return q

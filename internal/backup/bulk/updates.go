@@ -53,10 +53,10 @@ func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []b
 }
 
 func (s *updates) isConditional(w *repair.Write) bool {
-	return s.merger.Combine || s.merger.OnlyMissing && !w.Exists
+	return s.merger.Combine != nil || s.merger.OnlyMissing && !w.Exists
 }
 
-// write executes changes in as many updates as they need. Only the first has a condition.
+// write executes changes in as many updates as they need. Only the first has OnlyMissing.
 func (s *updates) write(ctx context.Context, changes []client.Change, onlyMissing bool) error {
 	for len(changes) > 0 {
 		n := fitting(changes)
@@ -94,7 +94,7 @@ func (s *updates) update(ctx context.Context, changes []client.Change, onlyMissi
 	m := s.merger
 	call := &client.Call{
 		Op: client.OpUpdate, Keyspace: m.Name(), Steps: changes, Update: &client.UpdateOptions{Override: m.Override},
-		OnlyMissing: onlyMissing, Combine: onlyMissing && m.Combine, Author: author.Restore,
+		OnlyMissing: onlyMissing, Combine: m.Combine, Author: author.Restore,
 	}
 	if m.AwaitReplicas && !s.skipAcks.Load() {
 		var cancel context.CancelFunc

@@ -218,7 +218,9 @@ func (r *Route) follow(ctx context.Context, m *bulk.Merger, mount consulmount.Mo
 	skips := t.SkipList(m.DryRun)
 	defer skips.Close()
 	follower := bulk.Merger{Target: t, Exact: m.Exact, OnlyMissing: m.OnlyMissing, Override: o.Override && t.HasSettings(), DryRun: m.DryRun}
-	follower.Combine = m.OnlyMissing && o.SkipOccupied
+	if m.OnlyMissing && o.SkipOccupied {
+		follower.Combine = new(undo.Combine)
+	}
 	follower.Skip = func(have, want bulk.KeyState, _ []client.Change) bool {
 		keep := len(want.Changes) == 0 && (!named || !isConsulKey(&have))
 		if keep && isConsulKey(&have) {

@@ -1,6 +1,7 @@
 package revert
 
 import (
+	"cmp"
 	"iter"
 	"math"
 	"slices"
@@ -80,9 +81,14 @@ func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Remo
 
 // ToCounter is like [To] for a counter whose cells are known. partial is true if removed may lack a recent delete.
 func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.Removed, partial bool, nowMs int64) Plan {
+	return toCounter(want, nil, live, removed, partial, nowMs)
+}
+
+// toCounter is like [ToCounter] for a value that includes the adds in kept.
+func toCounter(want undo.Counter, kept reversal.Set, live []*crdt.Cell, removed reversal.Removed, partial bool, nowMs int64) Plan {
 	have := valueOf(live, nowMs, false)
 	p := Plan{Have: have, Exists: have.Kind != 0}
-	p.Want = Value{Kind: crdt.KindCounter, Number: want.N, Deadline: want.Deadline, incremented: have.incremented}
+	p.Want = Value{Kind: crdt.KindCounter, Number: want.N, Deadline: want.Deadline, incremented: have.incremented, counter: reversal.Counter{Totals: kept}}
 	if have.equal(p.Want) && !have.overflows {
 		return p
 	}
@@ -94,6 +100,26 @@ func ToCounter(want undo.Counter, live []*crdt.Cell, removed reversal.Removed, p
 		p.Action = undo.Put
 	}
 	return p
+}
+
+// AddToCounter is like [ToCounter] for a key that has appeared during a restore. The result is the saved value
+// plus the adds of clients. The plan writes a checkpoint, so the saved value counts once even if several nodes restore it.
+func AddToCounter(saved undo.Counter, live []*crdt.Cell, removed reversal.Removed, combine *undo.Combine, nowMs int64) Plan {
+	have := valueOf(live, nowMs, false)
+	newer := slices.DeleteFunc(slices.Clone(live), func(c *crdt.Cell) bool { return combine.Supersedes(uint64(c.Dot.Inc), c.HLC.WallMs()) })
+	added := valueOf(newer, nowMs, false)
+	// Another repair has stated the value, or an old node's running total may include a part of it.
+	overlaps := len(added.counter.Checkpoints) > 0 || slices.ContainsFunc(newer, func(c *crdt.Cell) bool { return combine.IsOld(uint64(c.Dot.Inc)) })
+	if have.Kind != crdt.KindCounter || added.counter.Initial != 0 || overlaps {
+		return Plan{Have: have, Exists: true, Skipped: undo.Appeared}
+	}
+	kept := added.counter.Counted().Without(removed.Deleted)
+	n, ok := netOf(kept.Sum().Plus(reversal.TotalsOf(saved.N)))
+	if !ok {
+		return Plan{Have: have, Exists: true, Skipped: undo.Overflow}
+	}
+	saved.N, saved.Deadline = n, cmp.Or(added.Deadline, saved.Deadline)
+	return toCounter(saved, kept, live, removed, false, nowMs)
 }
 
 func actionOf(want Value) undo.Action {

@@ -50,6 +50,7 @@ type Request struct {
 type Counters struct {
 	Values      []Counter `json:"values,omitempty"`
 	OnlyMissing bool      `json:"only_missing,omitempty"` // skip the keys that exist
+	Combine     *Combine  `json:"combine,omitempty"`      // with OnlyMissing, add to the counters that exist
 }
 
 // A Counter is the wanted value of a key.
@@ -88,6 +89,7 @@ type Reason string
 // The reasons.
 const (
 	Changed   Reason = "it has changed since"
+	Appeared  Reason = "it appeared during the restore; to read the saved value, restore only this keyspace again with --as NAME"
 	Added     Reason = "it has been added to since; --merge reverts the change, and keeps those adds"
 	Late      Reason = "written before --since, as far as is known, and arrived later; --late reverts it too"
 	Overdue   Reason = "written before --until, as far as is known, and arrived later; --late reverts it too"

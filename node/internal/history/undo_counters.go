@@ -64,11 +64,15 @@ func (u *undoer) setCounters(ctx context.Context, writes bool) error {
 	}
 	plan := func(w *repair.Write) {
 		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), removed[w.Key], partial, u.Now.UnixMilli())
-		w.Owner = managed.ClassifyEventual(w.Key)
-		w.Protect(managed.Repair{Source: managed.File})
-		if counters.OnlyMissing && w.Exists {
+		switch {
+		case !counters.OnlyMissing || !w.Exists:
+		case counters.Combine != nil:
+			w.Plan = revert.AddToCounter(wanted[w.Key], u.source.Cells(w.Key), removed[w.Key], counters.Combine, u.Now.UnixMilli())
+		default:
 			w.Skip("")
 		}
+		w.Owner = managed.ClassifyEventual(w.Key)
+		w.Protect(managed.Repair{Source: managed.File})
 	}
 	u.keys = make([]plannedKey, len(counters.Values))
 	for i, c := range counters.Values {

@@ -1,0 +1,107 @@
+package keyspace
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/model/managed"
+	"github.com/meshkv/meshkv/internal/model/op"
+)
+
+// combinable maps the verbs that client.Call.Combine allows on an existing key to the kind that the key must have.
+var combinable = map[client.Verb]crdt.Kind{
+	client.VerbCounterAdd: crdt.KindCounter, client.VerbSetAdd: crdt.KindSet, client.VerbMapPut: crdt.KindMap,
+	client.VerbLogAppend: crdt.KindLog, client.VerbLogCap: crdt.KindLog,
+}
+
+// A conditionFilter applies the condition of one update. Its caller must hold k.mu.
+type conditionFilter struct {
+	op.Condition
+	k     *Keyspace
+	nowMs int64
+}
+
+// apply returns the changes to execute. Those of one key must be adjacent.
+func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error) {
+	missing := make([]client.Change, 0, len(changes))
+	var shown *crdt.Cell
+	removes := 0
+	for i, c := range changes {
+		if i == 0 || c.Key != changes[i-1].Key {
+			switch shown = f.k.visibleSibling(c.Key); {
+			case shown == nil:
+			case c.Key == managed.ConsulFlagsKey: // it belongs to the other keys of the update, so their condition covers it
+				shown = nil
+			case shown.Kind != crdt.KindSet && shown.Kind != crdt.KindMap && f.supersedes(shown):
+				if removes += f.k.index.CountCells(c.Key, shown.Kind); removes > crdt.MaxRemoves {
+					return nil, fmt.Errorf("%w: key %.100q exists, and the update cannot replace that many values", client.ErrConflict, c.Key)
+				}
+				missing, shown = append(missing, client.Change{Verb: client.VerbDelete, Key: c.Key}), nil
+			case !f.combines(c.Verb, shown):
+				return nil, fmt.Errorf("%w: key %.100q exists", client.ErrConflict, c.Key)
+			}
+		}
+		if shown == nil || !f.has(&c, shown) {
+			missing = append(missing, c)
+		}
+	}
+	return missing, nil
+}
+
+// supersedes reports whether the backup is newer than c, which an old node has brought.
+func (f conditionFilter) supersedes(c *crdt.Cell) bool {
+	return f.Combine != nil && f.Combine.Supersedes(uint64(c.Dot.Inc), c.HLC.WallMs())
+}
+
+// combines reports whether changes that start with the verb v may add to the key whose newest cell is shown.
+func (f conditionFilter) combines(v client.Verb, shown *crdt.Cell) bool {
+	if f.Combine == nil || v != client.VerbExpire && combinable[v] != shown.Kind {
+		return false
+	}
+	if !f.OnlyMissing || shown.Kind == crdt.KindSet || shown.Kind == crdt.KindMap {
+		return true
+	}
+	// A counter or log must not get the saved contents twice.
+	for c := range f.k.visibleFrom(shown.Key, "", shown.Kind, f.nowMs) {
+		if f.Combine.IsOld(uint64(c.Dot.Inc)) || crdt.IsRestoredEntry(c) {
+			return false
+		}
+	}
+	return true
+}
+
+// has reports whether the key already has the deadline, capacity, element or field that c sets. A value in the
+// place of a parent field counts too.
+func (f conditionFilter) has(c *client.Change, shown *crdt.Cell) bool {
+	switch c.Verb {
+	case client.VerbExpire:
+		return f.k.resolutions.get(c.Key).KeyDeadline(shown) != 0
+	case client.VerbLogCap:
+		for first := range f.k.visibleFrom(c.Key, "", crdt.KindLog, f.nowMs) {
+			return setsCapacity(first)
+		}
+	case client.VerbSetAdd:
+		for next := range f.k.visibleFrom(c.Key, c.Path[0], crdt.KindSet, f.nowMs) {
+			return next.Path == c.Path[0]
+		}
+	case client.VerbMapPut:
+		path, err := crdt.FieldPath(c.Path...)
+		if err != nil {
+			return false // the write reports the error
+		}
+		if f.k.shadowedByParent(c.Key, path, c.Path, f.nowMs) {
+			return true
+		}
+		for next := range f.k.visibleFrom(c.Key, path, crdt.KindMap, f.nowMs) {
+			if !strings.HasPrefix(next.Path, path) {
+				break
+			}
+			if !f.supersedes(next) {
+				return true
+			}
+		}
+	}
+	return false
+}
