@@ -73,7 +73,7 @@ type Call struct {
 	OnlyMissing bool
 	// Combine, if not nil, relaxes OnlyMissing: the update may add to an existing counter, set, map or log. It omits
 	// the elements, fields, capacity and deadline that the key already has, and its log entries precede the others.
-	// Without OnlyMissing, it continues a key that an earlier update has begun to restore.
+	// Without OnlyMissing, the update continues the restore of a key that needs several updates.
 	Combine *undo.Combine
 
 	// Author says who has made a write that one node forwards to another, for the keyspace's

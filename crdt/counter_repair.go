@@ -21,6 +21,13 @@ const (
 
 var checkpointChain, revertedChain = chain{recordInc, repairSeq}, chain{recordInc, repairSeq + 1}
 
+// IsCheckpoint reports whether c holds the checkpoint of a counter. Like [Draft.Rewrite], it is not covered by
+// the compatibility promise.
+func IsCheckpoint(c *Cell) bool {
+	ch, _ := chainOf(c.Path)
+	return c.Kind == KindCounter && ch == checkpointChain
+}
+
 // CounterParts returns the parts of [Resolution.CounterValue]. Like [Draft.Rewrite], it is not covered by
 // the compatibility promise.
 func (r *Resolution) CounterParts(cells iter.Seq[*Cell], visible func(*Cell) bool) reversal.Counter {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"iter"
 	"slices"
-	"strings"
 )
 
 // Cell paths of a log.
@@ -13,8 +12,9 @@ const (
 	entryPrefix = "e" // prefix of an entry's path; HLC, incarnation and seq (24 bytes) follow as the sort key
 	capPath     = "c" // path of the cell that stores the log's capacity
 
-	// restoredPrefix takes the place of entryPrefix in a restored entry. To every version, it is an entry whose HLC is zero.
-	restoredPrefix = entryPrefix + "\x00\x00\x00\x00\x00\x00\x00\x00"
+	// The path of a restored entry has a second HLC in front, which places all restored entries of the log.
+	restoredPrefixLen = len(entryPrefix) + 8
+	restoredPathLen   = restoredPrefixLen + 24
 )
 
 // MaxLogCap is the maximum and default number of entries that a log keeps.
@@ -38,7 +38,7 @@ func (d *Draft) LogAppend(key string, value []byte) error {
 	return nil
 }
 
-// LogRestore adds an entry from a backup to a log, after the other restored entries and before all appended
+// LogRestore adds an entry from a backup to a log, after the other restored entries and before the appended
 // ones. It removes nothing: reads hide the entries that exceed the capacity, and the next append removes them.
 // Like [Draft.Rewrite], it is not covered by the compatibility promise.
 func (d *Draft) LogRestore(key string, value []byte) error {
@@ -46,12 +46,28 @@ func (d *Draft) LogRestore(key string, value []byte) error {
 		return err
 	}
 	delete(d.logs, key)
-	return d.addEntry(key, restoredPrefix, value)
+	if d.restoring.key != key {
+		d.restoring.key, d.restoring.prefix = key, d.restoredPrefix(key)
+	}
+	return d.addEntry(key, d.restoring.prefix, value)
 }
 
-// IsRestoredEntry reports whether [Draft.LogRestore] has written c.
+// restoredPrefix returns the prefix of a log's restored entries. It is as late as possible, so that
+// a reader whose position dates from before the restore finds them.
+func (d *Draft) restoredPrefix(key string) string {
+	at := uint64(d.at)
+	for c := range d.cellsUnder(key, entryPrefix, KindLog) {
+		if IsRestoredEntry(c) {
+			return c.Path[:restoredPrefixLen]
+		}
+		at = min(at, uint64(c.HLC))
+	}
+	return string(binary.BigEndian.AppendUint64([]byte(entryPrefix), max(at, 1)-1))
+}
+
+// IsRestoredEntry reports whether [Draft.LogRestore] has written c. It is not covered by the compatibility promise.
 func IsRestoredEntry(c *Cell) bool {
-	return c.Kind == KindLog && strings.HasPrefix(c.Path, restoredPrefix)
+	return c.Kind == KindLog && len(c.Path) == restoredPathLen
 }
 
 func (d *Draft) addEntry(key, prefix string, value []byte) error {

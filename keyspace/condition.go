@@ -41,6 +41,8 @@ func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error)
 				missing, shown = append(missing, client.Change{Verb: client.VerbDelete, Key: c.Key}), nil
 			case !f.combines(c.Verb, shown):
 				return nil, fmt.Errorf("%w: key %.100q exists", client.ErrConflict, c.Key)
+			case f.supersedesDeadline(c.Key):
+				missing = append(missing, client.Change{Verb: client.VerbPersist, Key: c.Key})
 			}
 		}
 		if shown == nil || !f.has(&c, shown) {
@@ -55,6 +57,18 @@ func (f conditionFilter) supersedes(c *crdt.Cell) bool {
 	return f.Combine != nil && f.Combine.Supersedes(uint64(c.Dot.Inc), c.HLC.WallMs())
 }
 
+// supersedesDeadline reports whether the key's expiry has been set, but only by writes that the backup supersedes.
+func (f conditionFilter) supersedesDeadline(key string) (superseded bool) {
+	f.k.index.Descend(key, func(c *crdt.Cell) bool { // annotations come first
+		if c.Kind != crdt.KindExpiry {
+			return c.Annotation()
+		}
+		superseded = f.supersedes(c)
+		return superseded
+	})
+	return superseded
+}
+
 // combines reports whether changes that start with the verb v may add to the key whose newest cell is shown.
 func (f conditionFilter) combines(v client.Verb, shown *crdt.Cell) bool {
 	if f.Combine == nil || v != client.VerbExpire && combinable[v] != shown.Kind {
@@ -65,42 +79,43 @@ func (f conditionFilter) combines(v client.Verb, shown *crdt.Cell) bool {
 	}
 	// A counter or log must not get the saved contents twice.
 	for c := range f.k.visibleFrom(shown.Key, "", shown.Kind, f.nowMs) {
-		if f.Combine.IsOld(uint64(c.Dot.Inc)) || crdt.IsRestoredEntry(c) {
+		if f.Combine.IsOld(uint64(c.Dot.Inc)) || crdt.IsRestoredEntry(c) || crdt.IsCheckpoint(c) {
 			return false
 		}
 	}
 	return true
 }
 
-// has reports whether the key already has the deadline, capacity, element or field that c sets. A value in the
-// place of a parent field counts too.
+// has reports whether the key already has the deadline, capacity, element or field that c sets, from a write
+// that the backup does not supersede. Any value in the place of a parent field counts too.
 func (f conditionFilter) has(c *client.Change, shown *crdt.Cell) bool {
 	switch c.Verb {
 	case client.VerbExpire:
-		return f.k.resolutions.get(c.Key).KeyDeadline(shown) != 0
+		return f.k.resolutions.get(c.Key).KeyDeadline(shown) != 0 && !f.supersedesDeadline(c.Key)
 	case client.VerbLogCap:
 		for first := range f.k.visibleFrom(c.Key, "", crdt.KindLog, f.nowMs) {
 			return setsCapacity(first)
 		}
 	case client.VerbSetAdd:
-		for next := range f.k.visibleFrom(c.Key, c.Path[0], crdt.KindSet, f.nowMs) {
-			return next.Path == c.Path[0]
-		}
+		return f.hasNewer(c.Key, crdt.KindSet, c.Path[0])
 	case client.VerbMapPut:
 		path, err := crdt.FieldPath(c.Path...)
 		if err != nil {
 			return false // the write reports the error
 		}
-		if f.k.shadowedByParent(c.Key, path, c.Path, f.nowMs) {
-			return true
+		return f.k.shadowedByParent(c.Key, path, c.Path, f.nowMs) || f.hasNewer(c.Key, crdt.KindMap, path)
+	}
+	return false
+}
+
+// hasNewer reports whether a visible cell that the backup does not supersede is at path, or in a map, beneath it.
+func (f conditionFilter) hasNewer(key string, kind crdt.Kind, path string) bool {
+	for c := range f.k.visibleFrom(key, path, kind, f.nowMs) {
+		if c.Path != path && !(kind == crdt.KindMap && strings.HasPrefix(c.Path, path)) {
+			break
 		}
-		for next := range f.k.visibleFrom(c.Key, path, crdt.KindMap, f.nowMs) {
-			if !strings.HasPrefix(next.Path, path) {
-				break
-			}
-			if !f.supersedes(next) {
-				return true
-			}
+		if !f.supersedes(c) {
+			return true
 		}
 	}
 	return false

@@ -94,7 +94,7 @@ func (k *keyspaceRestore) supersede(ctx context.Context, c *bulk.Conn, s *proven
 	case err != nil:
 		return fmt.Errorf("check for writes from before the restore: %w", err)
 	case !needed: // a key that the restore has found equal may now have only the old node's cell
-		c.Notef("warning: %s: a node with data from before the restore has joined meanwhile, and may have brought back deleted keys or doubled counters; "+
+		c.Notef("warning: %s: a node with data from before the restore has joined meanwhile, and may have brought back deleted keys or old values, or doubled counters; "+
 			"to return to the backup, restore it again with %s and %s", k.report.Name, k.opts.Names.WinsBackup, k.opts.Names.Exact)
 		return nil
 	}

@@ -128,7 +128,21 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 		DryRun:        k.opts.DryRun,
 	})
 	k.report.Pools, k.report.Blocks, k.report.BlocksInUse = pools.Pools, pools.Blocks, pools.InUse
+	if err == nil && !k.opts.DryRun && k.target.Strong == nil {
+		k.warnIfFull(ctx)
+	}
 	return err
+}
+
+// warnIfFull warns if an eventual keyspace exceeds its size limit, which a restore overrides. A restored counter
+// can be larger than the saved one.
+func (k *keyspaceRestore) warnIfFull(ctx context.Context) {
+	t := k.target
+	info, err := t.Keyspace.Info(ctx)
+	if limit := info.Settings.MaxBytes; err == nil && limit > 0 && info.Bytes > limit {
+		t.Conn.Notef("warning: %s now has %d bytes, and rejects writes that add data while it exceeds its limit of %d; raise the limit with 'meshkv keyspace set %[1]s --max-bytes SIZE'",
+			t.Name(), info.Bytes, limit)
+	}
 }
 
 // settingsPolicy applies RestoreOptions.Wins to the settings.

@@ -1,11 +1,9 @@
 package backuptest
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -43,7 +41,13 @@ func TestRestoreCombinesWithConcurrentWrites(t *testing.T) {
 				}
 				hook := beforeFirstWrite(write)
 				if target == "written before the listing" {
-					s.afterCheck, hook = sync.OnceFunc(write), noHook
+					once := hook
+					hook, s.intercept = noHook, func(call *client.Call) (*client.Reply, error) {
+						if call.Op == client.OpSupersede { // it follows the check that the keyspace is empty
+							return nil, once()
+						}
+						return nil, nil
+					}
 				}
 				r, messages, err := s.restore(m, backup.RestoreOptions{}, hook)
 				if err != nil || r.Kept != len(skipped) || r.Put != r.Keys-r.Kept || strings.Contains(messages, "warning") {
@@ -167,18 +171,27 @@ func TestRestoreCombinesFullLog(t *testing.T) {
 
 // A second restore finishes between the first one's check of the keyspace and its writes.
 func TestOverlappingRestoresAddOnce(t *testing.T) {
-	runDisaster(t, func(t *testing.T, d *disaster) {
-		update(t, d.lost, add(client.VerbCounterAdd, "counter", 100), appendTo("log", "saved"))
-		s, m := save(t, d.lost), d.rebuild()
-		_, _, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
-			d.restore(s, m, "")
-			update(t, m, add(client.VerbCounterAdd, "counter", 1), appendTo("log", "new"))
-		}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		wantContents(t, m, "counter=101 log=saved log=new")
-	})
+	for _, historyErr := range []error{nil, client.ErrUnavailable} {
+		runDisaster(t, func(t *testing.T, d *disaster) {
+			update(t, d.lost, add(client.VerbCounterAdd, "counter", 100), appendTo("log", "saved"))
+			first, m := save(t, d.lost), d.rebuild()
+			second := first
+			first.intercept = func(call *client.Call) (*client.Reply, error) {
+				if call.Op == client.OpPlanUndo {
+					return nil, historyErr
+				}
+				return nil, nil
+			}
+			_, _, err := first.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
+				d.restore(second, m, "")
+				update(t, m, add(client.VerbCounterAdd, "counter", 1), appendTo("log", "new"))
+			}))
+			if err != nil {
+				t.Fatal(err)
+			}
+			wantContents(t, m, "counter=101 log=saved log=new")
+		})
+	}
 }
 
 func TestRestoresOnBothSidesOfPartitionAddOnce(t *testing.T) {
@@ -233,22 +246,17 @@ func TestRestoreCombinesWithoutDeletedAdds(t *testing.T) {
 	}
 }
 
-// A contendedCaller answers each write of the counter "counter" as a node does if clients keep changing the key.
-type contendedCaller struct{ client.Caller }
-
-func (c contendedCaller) Call(ctx context.Context, call *client.Call) (client.Reply, error) {
-	if call.Op != client.OpUndo {
-		return c.Caller.Call(ctx, call)
-	}
-	skipped := undo.Key{Key: "counter", Action: undo.Skip, Reason: undo.Changed}
-	return client.Reply{Document: client.Past{Undo: &undo.Result{Keys: []undo.Key{skipped}}}}, nil
-}
-
 func TestRestoreAddsToContendedCounter(t *testing.T) {
 	runDisaster(t, func(t *testing.T, d *disaster) {
 		update(t, d.lost, add(client.VerbCounterAdd, "counter", 100))
 		s, m := save(t, d.lost), d.rebuild()
-		s.wrap = func(c client.Caller) client.Caller { return contendedCaller{c} }
+		s.intercept = func(call *client.Call) (*client.Reply, error) {
+			if call.Op != client.OpUndo {
+				return nil, nil
+			}
+			skipped := undo.Key{Key: "counter", Action: undo.Skip, Reason: undo.Changed} // as if clients kept adding
+			return &client.Reply{Document: client.Past{Undo: &undo.Result{Keys: []undo.Key{skipped}}}}, nil
+		}
 		if _, messages, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() { update(t, m, add(client.VerbCounterAdd, "counter", 1)) })); err != nil || messages != "" {
 			t.Fatalf("got %v and the messages %q", err, messages)
 		}
@@ -275,9 +283,7 @@ func TestRestoreCombinesWithOldNodeThatJoins(t *testing.T) {
 		d.cluster.Net.Heal()
 		m := d.rebuild()
 		r, messages, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
-			d.seed.Store(new(m.Node.MeshAddr()))
-			d.survivor.Start()
-			nodetest.AwaitConverged(t, "ks", m, d.survivor)
+			d.join(m)
 			update(t, m, add(client.VerbCounterAdd, "counter", 10))
 		}))
 		unlisted := func(key string) bool { return !strings.Contains(messages, fmt.Sprintf("skipped %q", "late/"+key)) }
@@ -285,5 +291,86 @@ func TestRestoreCombinesWithOldNodeThatJoins(t *testing.T) {
 			t.Errorf("got %+v, %v and the messages %q, want %v kept and listed", r, err, messages, kept)
 		}
 		d.rejoin(m, "counter=12 late/counter=2 late/log=1 late/log=3 late/map.f=3 late/value=3 log=1 log=2 map.f=2 value=2")
+	})
+}
+
+func TestRestoreReplacesOutdatedExpiries(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		expire := func(key string, ttl time.Duration) client.Change {
+			return client.Change{Verb: client.VerbExpire, Key: key, TTL: ttl}
+		}
+		expiring := element(client.VerbSetAdd, "element", "a")
+		expiring.TTL = 10 * time.Minute
+		update(t, d.survivor, expiring,
+			element(client.VerbSetAdd, "extended", "a"), expire("extended", expiring.TTL), element(client.VerbSetAdd, "persisted", "a"), expire("persisted", expiring.TTL))
+		d.converge()
+		d.survivor.Stop()
+		update(t, d.lost, element(client.VerbSetAdd, "element", "a"), expire("extended", 24*time.Hour), client.Change{Verb: client.VerbPersist, Key: "persisted"})
+		s, m := save(t, d.lost), d.rebuild()
+		if _, _, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() { d.join(m) })); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.Settle(expiring.TTL)
+		wantContents(t, m, "element.a extended.a extended persisted.a")
+	})
+}
+
+func TestReaderOfLogFindsRestoredEntries(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		read := func(m *nodetest.Machine, after client.Position) (values []string, last client.Position) {
+			for e, err := range client.NewKeyspace(m.Node.API(), "ks").Elements(t.Context(), "log", &client.ElementsOptions{After: after}) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				values, last = append(values, string(e.Value)), e.Position
+			}
+			return values, last
+		}
+		update(t, d.lost, appendTo("log", "read"))
+		_, position := read(d.lost, "")
+		update(t, d.lost, appendTo("log", "unread"))
+		s, m := save(t, d.lost), d.rebuild()
+		if _, _, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() { update(t, m, appendTo("log", "new")) })); err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := read(m, position); !slices.Equal(got, []string{"read", "unread", "new"}) {
+			t.Errorf("got %q after the old position, want all entries", got)
+		}
+	})
+}
+
+// A node of version 0.5 ignores the condition of an update.
+func TestRestoreAtOldVersionKeepsListedValue(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		update(t, d.lost, put("value", "saved"))
+		s, m := save(t, d.lost), d.rebuild()
+		if _, err := m.Node.Keyspace(t.Context(), "ks"); err != nil {
+			t.Fatal(err)
+		}
+		s.intercept = func(call *client.Call) (*client.Reply, error) {
+			call.OnlyMissing, call.Combine = false, nil
+			if call.Op == client.OpSupersede {
+				update(t, m, put("value", "new"))
+				return nil, client.ErrBadRequest
+			}
+			return nil, nil
+		}
+		if _, _, err := s.restore(m, backup.RestoreOptions{}, noHook); err != nil {
+			t.Fatal(err)
+		}
+		wantContents(t, m, "value=new")
+	})
+}
+
+func TestRestoreWarnsOfFullKeyspace(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		update(t, d.lost, put("k", strings.Repeat("v", 2000)))
+		if _, err := d.lost.Node.API().Call(t.Context(), &client.Call{Op: client.OpSettings, Keyspace: "ks", Settings: &client.SettingsChange{MaxBytes: new(int64(1024))}}); err != nil {
+			t.Fatal(err)
+		}
+		s, m := save(t, d.lost), d.rebuild()
+		if _, messages, err := s.restore(m, backup.RestoreOptions{}, noHook); err != nil || !strings.Contains(messages, "limit of 1024; raise the limit with 'meshkv keyspace set ks --max-bytes") {
+			t.Errorf("got %v and the messages %q, want a warning", err, messages)
+		}
 	})
 }

@@ -21,17 +21,21 @@ import (
 type hookedCaller struct {
 	client.Caller
 	hook func() error
-	// afterCheck, if not nil, is called once a restore has found the keyspace empty, and before it lists the keys.
-	afterCheck func()
+	// intercept, if not nil, sees each call after hook. If it returns a reply or an error, the node does not get the call.
+	intercept func(*client.Call) (*client.Reply, error)
 }
 
 func (c hookedCaller) Call(ctx context.Context, call *client.Call) (client.Reply, error) {
-	if call.Op == client.OpSupersede && c.afterCheck != nil {
-		c.afterCheck()
-	}
 	if call.Op == client.OpUpdate || call.Op == client.OpUndo || call.Op == client.OpStrong && call.Changes() {
 		if err := c.hook(); err != nil {
 			return client.Reply{}, err
+		}
+	}
+	if c.intercept != nil {
+		if reply, err := c.intercept(call); err != nil {
+			return client.Reply{}, err
+		} else if reply != nil {
+			return *reply, nil
 		}
 	}
 	return c.Caller.Call(ctx, call)
@@ -57,10 +61,9 @@ func noHook() error { return nil }
 
 // A saved is a backup of the keyspace "ks".
 type saved struct {
-	t          *testing.T
-	file       []byte
-	afterCheck func()                            // see hookedCaller
-	wrap       func(client.Caller) client.Caller // if not nil, replaces the restore's connection
+	t         *testing.T
+	file      []byte
+	intercept func(*client.Call) (*client.Reply, error) // see hookedCaller
 }
 
 func save(t *testing.T, m *nodetest.Machine) saved {
@@ -84,12 +87,8 @@ func (s saved) restore(m *nodetest.Machine, o backup.RestoreOptions, hook func()
 	if m.Node.Secured() {
 		dial.AccessToken = m.AdminToken()
 	}
-	var caller client.Caller = m.Client(&dial)
-	if s.wrap != nil {
-		caller = s.wrap(caller)
-	}
 	var messages strings.Builder
-	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{caller, hook, s.afterCheck}, Reporter: bulk.Reporter{Messages: &messages}})
+	report, err := r.Run(s.t.Context(), &bulk.Conn{Caller: hookedCaller{m.Client(&dial), hook, s.intercept}, Reporter: bulk.Reporter{Messages: &messages}})
 	if err != nil {
 		return backup.KeyspaceReport{}, messages.String(), err
 	}

@@ -75,6 +75,13 @@ func (d *disaster) restore(s saved, m *nodetest.Machine, wins string) {
 	}
 }
 
+// join starts the survivor in the cluster of m, and waits until m has its keys.
+func (d *disaster) join(m *nodetest.Machine) {
+	d.seed.Store(new(m.Node.MeshAddr()))
+	d.survivor.Start()
+	nodetest.AwaitConverged(d.t, "ks", m, d.survivor)
+}
+
 // rejoin lets the survivor join m, and checks the keys of both. peers are the other running members.
 func (d *disaster) rejoin(m *nodetest.Machine, want string, peers ...*nodetest.Machine) {
 	d.t.Helper()
@@ -251,7 +258,7 @@ func TestOldNodeKeepsItsOwnWrites(t *testing.T) {
 				m := d.rebuild()
 				d.restore(s, m, "")
 				wantContents(t, m, "base=15 counter=5 k=1 log=1 set.a zero=5")
-				d.rejoin(m, "base=17 counter=7 k=1|2 late=1 log=1 log=2 session=1 set.a set.b zero=7")
+				d.rejoin(m, "base=17 counter=7 k=1|2 late=1 log=2 log=1 session=1 set.a set.b zero=7")
 			})
 		})
 	}

@@ -90,8 +90,8 @@ func Compare(have, want iter.Seq2[KeyState, error], fn func(have, want KeyState,
 // source (want), and queues or counts it.
 func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	m.Expired += want.expired
-	if m.Combine != nil && have.Kind == want.Kind {
-		have = new(KeyState) // the node decides what to keep
+	if m.nodeDecides(have, want) {
+		have = new(KeyState)
 	}
 	switch {
 	case len(want.Changes) == 0 && !m.Exact:
@@ -120,6 +120,14 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 		m.Equal++
 	}
 	return nil
+}
+
+// nodeDecides reports whether a listed key is written as if it were missing, so that the node applies Combine.
+// A node of version 0.5 ignores that field, so the write must only add to the key, unless the node has
+// asked for the backup's provenance, which only later versions do.
+func (m *Merger) nodeDecides(have, want *KeyState) bool {
+	adds := isCollection(want.Kind) || want.Kind == client.TypeCounter || want.Kind == client.TypeLog
+	return m.Combine != nil && (adds && have.Kind == want.Kind || m.Combine.LastWriter != 0)
 }
 
 // lacksElements is the reason for keeping a set or map that an interrupted repair or a damaged disk may have left incomplete.

@@ -11,7 +11,7 @@ type Combine struct {
 // IsOld reports whether the incarnation writer belongs to the saved cluster. The backup may then include its writes.
 func (c *Combine) IsOld(writer uint64) bool { return c.LastWriter != 0 && writer <= c.LastWriter }
 
-// Supersedes reports whether the saved cluster had made a write before the backup.
+// Supersedes reports whether the write that writer made at atMs comes from the saved cluster, and precedes the backup.
 func (c *Combine) Supersedes(writer uint64, atMs int64) bool {
 	return c.IsOld(writer) && atMs <= c.SavedMs
 }
