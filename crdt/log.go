@@ -12,8 +12,8 @@ const (
 	entryPrefix = "e" // prefix of an entry's path; HLC, incarnation and seq (24 bytes) follow as the sort key
 	capPath     = "c" // path of the cell that stores the log's capacity
 
-	// The path of a restored entry has a second HLC in front, which places all restored entries of the log.
-	restoredPrefixLen = len(entryPrefix) + 8
+	// The path of a restored entry has another HLC and incarnation in front, which are equal for all entries of one restore.
+	restoredPrefixLen = len(entryPrefix) + 16
 	restoredPathLen   = restoredPrefixLen + 24
 )
 
@@ -56,13 +56,19 @@ func (d *Draft) LogRestore(key string, value []byte) error {
 // a reader whose position dates from before the restore finds them.
 func (d *Draft) restoredPrefix(key string) string {
 	at := uint64(d.at)
+	var restored *Cell
 	for c := range d.cellsUnder(key, entryPrefix, KindLog) {
-		if IsRestoredEntry(c) {
-			return c.Path[:restoredPrefixLen]
+		// Prefer this writer's entries, so that those of two concurrent restores do not interleave.
+		if IsRestoredEntry(c) && (restored == nil || c.Dot.Inc == d.r.Inc()) {
+			restored = c
 		}
 		at = min(at, uint64(c.HLC))
 	}
-	return string(binary.BigEndian.AppendUint64([]byte(entryPrefix), max(at, 1)-1))
+	if restored != nil {
+		return restored.Path[:restoredPrefixLen]
+	}
+	prefix := binary.BigEndian.AppendUint64([]byte(entryPrefix), max(at, 1)-1)
+	return string(binary.BigEndian.AppendUint64(prefix, uint64(d.r.Inc())))
 }
 
 // IsRestoredEntry reports whether [Draft.LogRestore] has written c. It is not covered by the compatibility promise.

@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 
@@ -39,7 +40,7 @@ func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error)
 					return nil, fmt.Errorf("%w: key %.100q exists, and the update cannot replace that many values", client.ErrConflict, c.Key)
 				}
 				missing, shown = append(missing, client.Change{Verb: client.VerbDelete, Key: c.Key}), nil
-			case !f.combines(c.Verb, shown):
+			case !f.combines(&c, shown):
 				return nil, fmt.Errorf("%w: key %.100q exists", client.ErrConflict, c.Key)
 			case f.supersedesDeadline(c.Key):
 				missing = append(missing, client.Change{Verb: client.VerbPersist, Key: c.Key})
@@ -69,12 +70,16 @@ func (f conditionFilter) supersedesDeadline(key string) (superseded bool) {
 	return superseded
 }
 
-// combines reports whether changes that start with the verb v may add to the key whose newest cell is shown.
-func (f conditionFilter) combines(v client.Verb, shown *crdt.Cell) bool {
-	if f.Combine == nil || v != client.VerbExpire && combinable[v] != shown.Kind {
+// combines reports whether the changes of a key, starting with first, are compatible with its newest cell shown.
+func (f conditionFilter) combines(first *client.Change, shown *crdt.Cell) bool {
+	switch {
+	case f.Combine == nil:
 		return false
-	}
-	if !f.OnlyMissing || shown.Kind == crdt.KindSet || shown.Kind == crdt.KindMap {
+	case first.Verb == client.VerbPut:
+		return shown.Kind == crdt.KindRegister && bytes.Equal(shown.Value, first.Value)
+	case first.Verb != client.VerbExpire && combinable[first.Verb] != shown.Kind:
+		return false
+	case !f.OnlyMissing, shown.Kind == crdt.KindSet, shown.Kind == crdt.KindMap:
 		return true
 	}
 	// A counter or log must not get the saved contents twice.
@@ -86,10 +91,12 @@ func (f conditionFilter) combines(v client.Verb, shown *crdt.Cell) bool {
 	return true
 }
 
-// has reports whether the key already has the deadline, capacity, element or field that c sets, from a write
+// has reports whether the key already has the value, deadline, capacity, element or field that c sets, from a write
 // that the backup does not supersede. Any value in the place of a parent field counts too.
 func (f conditionFilter) has(c *client.Change, shown *crdt.Cell) bool {
 	switch c.Verb {
+	case client.VerbPut:
+		return true // see combines
 	case client.VerbExpire:
 		return f.k.resolutions.get(c.Key).KeyDeadline(shown) != 0 && !f.supersedesDeadline(c.Key)
 	case client.VerbLogCap:

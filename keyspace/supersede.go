@@ -18,11 +18,22 @@ func (u Undo) NeedsProvenance(outline *provenance.Summary) bool {
 	k := u.k
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if slices.ContainsFunc(outline.Seen, func(sp crdt.Span) bool { return k.index.HasCells(sp.Inc) }) {
+	if u.hasCellsOf(outline) {
 		return false
 	}
 	clock := k.rep.Replica().Clock()
 	return !clock.ContainsAll(outline.Seen) || clock.Horizon() < outline.Horizon
+}
+
+// HasCellsOf reports whether the replica has a cell from one of the writers of a backup with the given outline.
+func (u Undo) HasCellsOf(outline *provenance.Summary) bool {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	return u.hasCellsOf(outline)
+}
+
+func (u Undo) hasCellsOf(outline *provenance.Summary) bool {
+	return slices.ContainsFunc(outline.Seen, func(sp crdt.Span) bool { return u.k.index.HasCells(sp.Inc) })
 }
 
 // Supersede durably applies a result of provenance.Pages. Peers then delete their cells with those dots, so

@@ -67,7 +67,7 @@ func (k *keyspaceRestore) prepareToSupersede(ctx context.Context, c *bulk.Conn) 
 	last, err := provenance.Decode(k.part.lastProvenance)
 	needed := false
 	if err == nil && last.Summary != nil {
-		needed, err = k.needsProvenance(ctx, c, last.Summary)
+		needed, err = k.ask(ctx, c, provenance.Prepare, last.Summary)
 	}
 	// A keyspace that has keys is normally the original, so a node of version 0.5 or a missing permission is not worth a warning.
 	cannotAsk := errors.Is(err, client.ErrBadRequest) || errors.Is(err, client.ErrDenied)
@@ -80,9 +80,10 @@ func (k *keyspaceRestore) prepareToSupersede(ctx context.Context, c *bulk.Conn) 
 	return last.Summary
 }
 
-func (k *keyspaceRestore) needsProvenance(ctx context.Context, c *bulk.Conn, s *provenance.Summary) (bool, error) {
+// ask executes a step that takes the outline of s.
+func (k *keyspaceRestore) ask(ctx context.Context, c *bulk.Conn, step string, s *provenance.Summary) (bool, error) {
 	outline := provenance.Records{Summary: s.Outline()}
-	return reply.Document[bool](k.supersedeCall(ctx, c, provenance.Prepare, outline.Append(nil)))
+	return reply.Document[bool](k.supersedeCall(ctx, c, step, outline.Append(nil)))
 }
 
 // supersede gives the keyspace the saved provenance, whose summary is s. The keyspace must have all saved keys.
@@ -90,12 +91,19 @@ func (k *keyspaceRestore) supersede(ctx context.Context, c *bulk.Conn, s *proven
 	if len(s.Seen) == 0 && s.Horizon == 0 { // the saved keyspace was never written
 		return nil
 	}
-	switch needed, err := k.needsProvenance(ctx, c, s); {
+	needed, err := k.ask(ctx, c, provenance.Prepare, s)
+	joined := false
+	if err == nil && !needed { // another restore has recorded the provenance, or an old node has joined
+		joined, err = k.ask(ctx, c, provenance.Joined, s)
+	}
+	switch {
 	case err != nil:
 		return fmt.Errorf("check for writes from before the restore: %w", err)
-	case !needed: // a key that the restore has found equal may now have only the old node's cell
-		c.Notef("warning: %s: a node with data from before the restore has joined meanwhile, and may have brought back deleted keys or old values, or doubled counters; "+
-			"to return to the backup, restore it again with %s and %s", k.report.Name, k.opts.Names.WinsBackup, k.opts.Names.Exact)
+	case joined: // a key that the restore has found equal may now have only the old node's cell
+		c.Notef("warning: %s: a node with data from before the restore has joined meanwhile, and may have brought back deleted keys or old values, or doubled counters and log entries; "+
+			"to return to the backup and discard all newer writes, restore it again with %s and %s", k.report.Name, k.opts.Names.WinsBackup, k.opts.Names.Exact)
+		return nil
+	case !needed:
 		return nil
 	}
 	for page, err := range provenance.Pages(s, k.part.provenance()) {

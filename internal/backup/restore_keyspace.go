@@ -195,7 +195,11 @@ func (k *keyspaceRestore) restoreKeys(ctx context.Context, summary *provenance.S
 		err = k.supersede(ctx, t.Conn, summary)
 	}
 	r.Put, r.Deleted, r.Equal, r.Kept, r.Expired = m.Put, m.Deleted, m.Equal, m.Left, m.Expired
-	if err != nil && r.State != StateOccupied && k.opts.Wins != WinsMissing {
+	switch {
+	case err == nil || r.State == StateOccupied || k.opts.Wins == WinsMissing:
+	case errors.Is(err, context.Canceled): // the caller may not show such an error
+		t.Conn.Notef("%s: the restore is incomplete; resume it with %s", r.Name, k.opts.Names.Resume)
+	default:
 		err = fmt.Errorf("%w: the restore is incomplete; resume it with %s", err, k.opts.Names.Resume)
 	}
 	return err

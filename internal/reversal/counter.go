@@ -112,6 +112,8 @@ type Removed struct {
 	// Cleared has each process's newest series that has been removed. Deleted is the same for the series
 	// that come back whole if their writer has missed the removal; those of increments do not.
 	Cleared, Deleted Set
+	// Ended has only adds that a delete has certainly removed. The other sets may also have those of a busy writer's live total.
+	Ended Set
 }
 
 // A Repair is the write that reaches a [Goal].

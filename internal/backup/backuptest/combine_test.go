@@ -173,7 +173,7 @@ func TestRestoreCombinesFullLog(t *testing.T) {
 func TestOverlappingRestoresAddOnce(t *testing.T) {
 	for _, historyErr := range []error{nil, client.ErrUnavailable} {
 		runDisaster(t, func(t *testing.T, d *disaster) {
-			update(t, d.lost, add(client.VerbCounterAdd, "counter", 100), appendTo("log", "saved"))
+			update(t, d.lost, add(client.VerbCounterAdd, "counter", 100), appendTo("log", "saved"), put("value", "saved"))
 			first, m := save(t, d.lost), d.rebuild()
 			second := first
 			first.intercept = func(call *client.Call) (*client.Reply, error) {
@@ -182,14 +182,14 @@ func TestOverlappingRestoresAddOnce(t *testing.T) {
 				}
 				return nil, nil
 			}
-			_, _, err := first.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
+			_, messages, err := first.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
 				d.restore(second, m, "")
 				update(t, m, add(client.VerbCounterAdd, "counter", 1), appendTo("log", "new"))
 			}))
-			if err != nil {
-				t.Fatal(err)
+			if err != nil || strings.Contains(messages, "warning") || strings.Contains(messages, `"value"`) {
+				t.Fatalf("got %v and the messages %q, want no warning, and the equal value not listed", err, messages)
 			}
-			wantContents(t, m, "counter=101 log=saved log=new")
+			wantContents(t, m, "counter=101 log=saved log=new value=saved")
 		})
 	}
 }
@@ -372,5 +372,34 @@ func TestRestoreWarnsOfFullKeyspace(t *testing.T) {
 		if _, messages, err := s.restore(m, backup.RestoreOptions{}, noHook); err != nil || !strings.Contains(messages, "limit of 1024; raise the limit with 'meshkv keyspace set ks --max-bytes") {
 			t.Errorf("got %v and the messages %q, want a warning", err, messages)
 		}
+	})
+}
+
+// A peer's later total replaces its earlier one through anti-entropy, which is no delete.
+func TestRestoreKeepsAddsThatArriveAfterPartition(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		update(t, d.lost, add(client.VerbCounterAdd, "counter", 1_000_000))
+		s, a := save(t, d.lost), d.rebuild()
+		b := d.cluster.Start(node.Config{Name: "peer", Authority: a.Config.Authority, Join: []string{a.Node.MeshAddr()}})
+		nodetest.AwaitReady(t, a, b)
+		_, _, err := s.restore(a, backup.RestoreOptions{}, beforeFirstWrite(func() {
+			for range 2 {
+				update(t, b, add(client.VerbCounterAdd, "counter", 1))
+				nodetest.AwaitConverged(t, "ks", a, b)
+				d.cluster.Net.Isolate(b.Name())
+				nodetest.Settle(5 * time.Minute)
+				for range 5000 {
+					update(t, b, add(client.VerbCounterAdd, "counter", 1))
+				}
+				d.cluster.Net.Heal()
+				nodetest.AwaitConverged(t, "ks", a, b)
+			}
+			nodetest.AwaitReady(t, a, b)
+			nodetest.Settle(time.Minute)
+		}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		wantContents(t, a, "counter=1010002")
 	})
 }

@@ -130,32 +130,6 @@ func (m *Merger) nodeDecides(have, want *KeyState) bool {
 	return m.Combine != nil && (adds && have.Kind == want.Kind || m.Combine.LastWriter != 0)
 }
 
-// lacksElements is the reason for keeping a set or map that an interrupted repair or a damaged disk may have left incomplete.
-const lacksElements undo.Reason = "it lacks some of the saved elements; unless a client has removed them, restore only this keyspace again with --as NAME, " +
-	"and add the missing ones from there with 'meshkv set add' or 'meshkv map put' (--wins backup would discard all newer elements and values)"
-
-// keepOrFinish leaves an existing key alone, unless an interrupted repair has written only a part of it.
-func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
-	missing, certain := unfinished(have, want)
-	if !certain {
-		w := &repair.Write{Key: want.Key}
-		if have.Kind == want.Kind && !have.hasElementsOf(want) {
-			w.Skipped = lacksElements
-		} else if m.CompareKept && !have.Differs(want, now) {
-			m.KeptEqual++
-		}
-		m.count(w)
-		return nil
-	}
-	return m.mergeLarge(have, want, func(yield func(have, want *KeyState) bool) {
-		for s := range want.slicesByTurn(missing) {
-			if !yield(new(KeyState), s) {
-				return
-			}
-		}
-	}, now)
-}
-
 // mergeLarge is like mergeKey if one of the states is large. It writes the given steps in order.
 func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *KeyState], now time.Time) error {
 	whole := &repair.Write{Key: cmp.Or(have.Key, want.Key)}

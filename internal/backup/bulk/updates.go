@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
@@ -24,8 +25,8 @@ type updates struct {
 	noFlags  atomic.Bool // set once the client has turned out to lack write permission on Consul's flags
 }
 
-// Apply implements repair.Store. It halves a batch that does not fit in one update, or has a key that
-// has been created meanwhile.
+// Apply implements repair.Store. It halves a batch that does not fit in one update, removes too many
+// values, or has a key that has been created meanwhile.
 func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []bool, err error) {
 	var changes []client.Change
 	for _, w := range batch {
@@ -34,9 +35,14 @@ func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []b
 	onlyMissing := s.isConditional(batch[0])
 	mixed := slices.ContainsFunc(batch, func(w *repair.Write) bool { return s.isConditional(w) != onlyMissing })
 	if len(batch) == 1 || !mixed && fitting(changes) == len(changes) {
-		switch err := s.write(ctx, changes, onlyMissing); {
+		err := s.write(ctx, changes, onlyMissing)
+		if len(batch) == 1 && batch[0].Have.Kind == crdt.KindLog {
+			err = s.shortenLog(ctx, batch[0], err)
+		}
+		switch {
 		case err == nil:
 			return slices.Repeat([]bool{true}, len(batch)), nil
+		case len(batch) > 1 && errors.Is(err, client.ErrTooLarge):
 		case !onlyMissing || !errors.Is(err, client.ErrConflict):
 			return nil, err
 		case len(batch) == 1:
@@ -50,6 +56,20 @@ func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []b
 	}
 	rest, err := s.Apply(ctx, batch[half:])
 	return append(applied, rest...), err
+}
+
+// maxShortenings limits how often shortenLog removes crdt.MaxRemoves entries from one log.
+const maxShortenings = 16
+
+// shortenLog repeats w, which replaces a log and has failed with err, if the log has more entries than one
+// update can delete. Lowering the capacity removes as many as possible.
+func (s *updates) shortenLog(ctx context.Context, w *repair.Write, err error) error {
+	for i := 0; i < maxShortenings && errors.Is(err, client.ErrTooLarge); i++ {
+		if err = s.write(ctx, []client.Change{{Verb: client.VerbLogCap, Key: w.Key, N: 1}}, false); err == nil {
+			err = s.write(ctx, w.Changes, false)
+		}
+	}
+	return err
 }
 
 func (s *updates) isConditional(w *repair.Write) bool {

@@ -43,6 +43,8 @@ const (
 	// Prepare precedes the restore of the keys, and returns whether the keyspace lacks the provenance. It
 	// takes [Summary.Outline].
 	Prepare = "prepare"
+	// Joined returns whether the keyspace has cells from the writers in the backup. It takes [Summary.Outline].
+	Joined = "joined"
 	// Apply follows a complete restore of the keys. It takes the results of [Pages], in order.
 	Apply = "apply"
 )

@@ -1,6 +1,7 @@
 package revert
 
 import (
+	"maps"
 	"math"
 	"slices"
 
@@ -73,6 +74,37 @@ func withRemoved(h reversal.Removed, ch change) reversal.Removed {
 	h.Cleared = h.Cleared.Union(partsOf(ch.removed...).Seen()).Newest()
 	h.Deleted = h.Deleted.Union(plain.Totals).Union(plain.Baseline).Newest()
 	return h
+}
+
+// endedTotals holds the removed cells of a counter that had no successor, by writer and newest first. It needs no live
+// cells, which are read at another time than the history, and it allows for a successor that has arrived out of order.
+type endedTotals map[crdt.Inc][]*crdt.Cell
+
+// back records the step that precedes those already recorded.
+func (e endedTotals) back(step Step) {
+	if step.Former {
+		return
+	}
+	for _, c := range step.Removed {
+		if isCounter(c) {
+			cells := e[c.Dot.Inc]
+			i, _ := slices.BinarySearchFunc(cells, c, func(a, b *crdt.Cell) int { return b.Dot.Compare(a.Dot) })
+			e[c.Dot.Inc] = slices.Insert(cells, i, c)
+		}
+	}
+	for _, dot := range step.Added {
+		cells := e[dot.Inc]
+		for len(cells) > 0 && cells[len(cells)-1].Dot.Seq < dot.Seq {
+			cells = cells[:len(cells)-1]
+		}
+		e[dot.Inc] = cells
+	}
+}
+
+// adds returns the adds that come back if a writer has missed the removal of its total.
+func (e endedTotals) adds() reversal.Set {
+	parts := withoutIncrements(slices.Concat(slices.Collect(maps.Values(e))...))
+	return parts.Totals.Union(parts.Baseline)
 }
 
 // partsOf decodes the cells of a counter, whether or not they are visible.

@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -164,4 +165,29 @@ func TestMergePassesRepairThatChangedItsPath(t *testing.T) {
 	if r.number() != 130 {
 		t.Errorf("got %s, skipped for %q", r, p.Skipped)
 	}
+}
+
+// A peer's adds arrive in any order, and the history is read at another time than the cells.
+func TestAddToCounterKeepsAddsOfBusyWriter(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const adds, saved = 6, 1000
+		writer, r := newReplica(t, 2), newReplica(t, 1)
+		for range adds {
+			writer.do(Unselected, count(1))
+		}
+		var cells [][]*crdt.Cell
+		var histories [][]Step
+		for i, op := range rapid.Permutation(writer.ops).Draw(t, "order") {
+			r.Apply(op)
+			if i == adds-1 || rapid.Bool().Draw(t, "ends step") {
+				r.record(Unselected)
+				cells, histories = append(cells, slices.Clone(r.Cells().ByKey(key))), append(histories, slices.Clone(r.steps))
+			}
+		}
+		removed := RemovedAdds(rapid.SampledFrom(cells).Draw(t, "cells"), slices.Values(rapid.SampledFrom(histories).Draw(t, "history")))
+		r.apply(AddToCounter(undo.Counter{Key: []byte(key), N: saved}, r.Cells().ByKey(key), removed, new(undo.Combine), r.nowMs).Edit)
+		if r.number() != saved+adds {
+			t.Fatalf("got %d, want %d", r.number(), saved+adds)
+		}
+	})
 }

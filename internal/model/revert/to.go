@@ -68,14 +68,16 @@ func RemoveTTL(ttl []*crdt.Cell) Edit {
 // RemovedAdds summarizes the changes of a counter for [ToCounter], given the live cells of the key and
 // its changes, newest first.
 func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Removed) {
-	u := newUnit(live, false)
+	u, ended := newUnit(live, false), make(endedTotals)
 	for step := range steps {
+		ended.back(step)
 		ch := u.state.resolve(step)
 		u.state.back(ch)
 		if !u.state.isCleanup(ch) {
 			removed = withRemoved(removed, ch)
 		}
 	}
+	removed.Ended = ended.adds()
 	return removed
 }
 
@@ -113,7 +115,7 @@ func AddToCounter(saved undo.Counter, live []*crdt.Cell, removed reversal.Remove
 	if have.Kind != crdt.KindCounter || added.counter.Initial != 0 || overlaps {
 		return Plan{Have: have, Exists: true, Skipped: undo.Appeared}
 	}
-	kept := added.counter.Counted().Without(removed.Deleted)
+	kept := added.counter.Counted().Without(removed.Ended)
 	n, ok := netOf(kept.Sum().Plus(reversal.TotalsOf(saved.N)))
 	if !ok {
 		return Plan{Have: have, Exists: true, Skipped: undo.Overflow}

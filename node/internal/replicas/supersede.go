@@ -14,8 +14,8 @@ import (
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
-// Supersede executes client.OpSupersede. needed is the result of provenance.Prepare.
-func (s *Set) Supersede(ctx context.Context, c *client.Call) (needed bool, err error) {
+// Supersede executes client.OpSupersede. It returns the result of provenance.Prepare or provenance.Joined.
+func (s *Set) Supersede(ctx context.Context, c *client.Call) (bool, error) {
 	if err := system.CheckUserName(c.Keyspace); err != nil {
 		return false, err
 	}
@@ -23,8 +23,11 @@ func (s *Set) Supersede(ctx context.Context, c *client.Call) (needed bool, err e
 	switch {
 	case err != nil:
 		return false, fmt.Errorf("%w: %w", client.ErrBadRequest, err)
-	case page.Summary == nil, c.Key != provenance.Prepare && c.Key != provenance.Apply:
+	case page.Summary == nil, !slices.Contains([]string{provenance.Prepare, provenance.Joined, provenance.Apply}, c.Key):
 		return false, fmt.Errorf("%w: operation %v needs a step and a summary", client.ErrBadRequest, c.Op)
+	case c.Key == provenance.Joined:
+		r := s.Get(c.Keyspace)
+		return r != nil && r.Keyspace.Undo().HasCellsOf(page.Summary), nil
 	}
 	// The clock must gain no writer that could be this cluster's own. A group claim would move its dots to a
 	// later generation, where they name other writes.
