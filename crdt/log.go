@@ -38,24 +38,25 @@ func (d *Draft) LogAppend(key string, value []byte) error {
 	return nil
 }
 
-// LogRestore adds an entry from a backup to a log, after the other restored entries and before the appended
-// ones. It removes nothing: reads hide the entries that exceed the capacity, and the next append removes them.
+// LogRestore adds an entry from a backup to a log, after the other restored entries, and before the appended ones
+// that are present or whose timestamp is at least before. It removes nothing: reads hide the entries that
+// exceed the capacity, and the next append removes them.
 // Like [Draft.Rewrite], it is not covered by the compatibility promise.
-func (d *Draft) LogRestore(key string, value []byte) error {
+func (d *Draft) LogRestore(key string, value []byte, before HLC) error {
 	if err := d.checkKind(key, KindLog); err != nil {
 		return err
 	}
 	delete(d.logs, key)
 	if d.restoring.key != key {
-		d.restoring.key, d.restoring.prefix = key, d.restoredPrefix(key)
+		d.restoring.key, d.restoring.prefix = key, d.restoredPrefix(key, before)
 	}
 	return d.addEntry(key, d.restoring.prefix, value)
 }
 
-// restoredPrefix returns the prefix of a log's restored entries. It is as late as possible, so that
+// restoredPrefix returns the prefix of a log's restored entries. It is not earlier than necessary, so that
 // a reader whose position dates from before the restore finds them.
-func (d *Draft) restoredPrefix(key string) string {
-	at := uint64(d.at)
+func (d *Draft) restoredPrefix(key string, before HLC) string {
+	at := uint64(min(d.at, before))
 	var restored *Cell
 	for c := range d.cellsUnder(key, entryPrefix, KindLog) {
 		// Prefer this writer's entries, so that those of two concurrent restores do not interleave.

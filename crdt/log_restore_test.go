@@ -25,7 +25,7 @@ func TestConcurrentRestoresOfLogDoNotInterleave(t *testing.T) {
 	b.Apply(write(a, func(d *Draft) error { return d.LogCap("log", 4) }))
 	b.Apply(write(a, func(d *Draft) error { return d.LogAppend("log", []byte("new")) }))
 	for i := range 3 {
-		restore := func(d *Draft) error { return d.LogRestore("log", fmt.Append(nil, i)) }
+		restore := func(d *Draft) error { return d.LogRestore("log", fmt.Append(nil, i), HLCAt(1)) }
 		fromA, fromB := write(a, restore), write(b, restore)
 		a.Apply(fromB)
 		b.Apply(fromA)

@@ -4,17 +4,28 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // combinable maps the verbs that client.Call.Combine allows on an existing key to the kind that the key must have.
 var combinable = map[client.Verb]crdt.Kind{
 	client.VerbCounterAdd: crdt.KindCounter, client.VerbSetAdd: crdt.KindSet, client.VerbMapPut: crdt.KindMap,
 	client.VerbLogAppend: crdt.KindLog, client.VerbLogCap: crdt.KindLog,
+}
+
+// maxBackdating limits how far restored log entries are placed in the past.
+const maxBackdating = time.Minute
+
+// restoredAt returns the place of restored log entries. They must precede the appends that are still in flight, or a full log
+// would evict those. They must also follow the positions of earlier readers, and the backup's time comes from another clock.
+func restoredAt(c *undo.Combine, now time.Time) crdt.HLC {
+	return crdt.HLCAt(max(c.SavedMs+1, now.Add(-maxBackdating).UnixMilli()))
 }
 
 // A conditionFilter applies the condition of one update. Its caller must hold k.mu.
@@ -28,7 +39,7 @@ type conditionFilter struct {
 func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error) {
 	missing := make([]client.Change, 0, len(changes))
 	var shown *crdt.Cell
-	removes := 0
+	removes, keptValue := 0, false
 	for i, c := range changes {
 		if i == 0 || c.Key != changes[i-1].Key {
 			switch shown = f.k.visibleSibling(c.Key); {
@@ -46,9 +57,11 @@ func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error)
 				missing = append(missing, client.Change{Verb: client.VerbPersist, Key: c.Key})
 			}
 		}
-		if shown == nil || !f.has(&c, shown) {
+		omitted := shown != nil && f.has(&c, shown) || keptValue && c.Key == managed.ConsulFlagsKey // a value's flags follow it
+		if !omitted {
 			missing = append(missing, c)
 		}
+		keptValue = omitted && c.Verb == client.VerbPut
 	}
 	return missing, nil
 }

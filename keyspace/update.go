@@ -67,7 +67,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 			for c := range prefetched(k, changes, func(c *client.Change) string { return c.Key }) {
 				var err error
 				if c.Verb == client.VerbLogAppend && condition.Combine != nil {
-					err = d.LogRestore(c.Key, c.Value)
+					err = d.LogRestore(c.Key, c.Value, restoredAt(condition.Combine, now))
 				} else {
 					err = k.change(d, c, now, hideSiblings)
 				}

@@ -95,7 +95,7 @@ func (r *removedRestore) openCopy(ctx context.Context) error {
 		r.copy, err = OpenRestore(r.input(ctx, original.File{Node: source.Node, Bytes: source.Bytes}), r.opts.RestoreOptions)
 		r.conn.ShowProgress("")
 		if err == nil {
-			r.part, r.writes = r.copy.parts[0], source.Writes
+			r.part, r.writes, r.copy.opts.removedAt = r.copy.parts[0], source.Writes, removed.At
 			if removed.Writes > 0 && r.writes >= removed.Writes {
 				// From the time of a backup, the server estimates how many revisions and fencing tokens were
 				// issued later. A copy with all writes that the removal knew of needs no estimate, so its time may be wrong.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -58,8 +59,9 @@ type RestoreOptions struct {
 	Names OptionNames
 
 	// RestoreRemoved sets these fields.
-	settings *describe.Policy // overrides what Wins implies
-	shadow   bool             // see client.EpochOptions.Shadow
+	settings  *describe.Policy // overrides what Wins implies
+	shadow    bool             // see client.EpochOptions.Shadow
+	removedAt time.Time        // takes the place of the backup's time in undo.Combine
 	// countsAsEmpty means that the restore has found the stub empty. The keys that appear later need no Wins.
 	countsAsEmpty bool
 }

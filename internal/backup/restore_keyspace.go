@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,14 +161,15 @@ func (k *keyspaceRestore) settingsPolicy() describe.Policy {
 
 // combine returns bulk.Merger.Combine. summary is as for restoreKeys.
 func (k *keyspaceRestore) combine(summary *provenance.Summary) *undo.Combine {
-	switch {
-	case k.opts.allowsKeys() || k.target.Strong != nil:
+	if k.opts.allowsKeys() || k.target.Strong != nil {
 		return nil
-	case summary == nil || len(summary.Seen) == 0:
-		return new(undo.Combine)
 	}
-	// The node has asked for the provenance, so all of the backup's writers are older than its cluster.
-	return &undo.Combine{LastWriter: uint64(summary.Seen[len(summary.Seen)-1].Inc), SavedMs: k.saved.UnixMilli()}
+	c := &undo.Combine{SavedMs: cmp.Or(k.opts.removedAt, k.saved).UnixMilli()}
+	// If the node has asked for the provenance, all of the backup's writers are older than its cluster.
+	if summary != nil && len(summary.Seen) > 0 {
+		c.LastWriter = uint64(summary.Seen[len(summary.Seen)-1].Inc)
+	}
+	return c
 }
 
 // restoreKeys writes the keys, and then their provenance, unless its summary is nil.

@@ -112,7 +112,7 @@ type Removed struct {
 	// Cleared has each process's newest series that has been removed. Deleted is the same for the series
 	// that come back whole if their writer has missed the removal; those of increments do not.
 	Cleared, Deleted Set
-	// Ended has only adds that a delete has certainly removed. The other sets may also have those of a busy writer's live total.
+	// Ended has the totals that were removed without a successor. The other sets may also have a part of a busy writer's live total.
 	Ended Set
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/undo"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 	"github.com/meshkv/meshkv/node"
@@ -221,7 +222,10 @@ func TestRestoreCombinesWithoutDeletedAdds(t *testing.T) {
 			machines := cluster.Form(nodetest.Shape{Agents: 2})
 			a, b := machines[0], machines[1]
 			update(t, b, add(client.VerbCounterAdd, "counter", 100))
-			nodetest.AwaitConverged(t, "ks", a, b)
+			for range 2 { // later cells of the writer, which do not replace its total
+				update(t, b, client.Change{Verb: client.VerbExpire, Key: "counter", TTL: time.Hour})
+				nodetest.AwaitConverged(t, "ks", a, b)
+			}
 			nodetest.Settle(5 * time.Second)
 			s := save(t, a)
 			cluster.Net.Isolate(b.Name())
@@ -241,7 +245,7 @@ func TestRestoreCombinesWithoutDeletedAdds(t *testing.T) {
 				t.Fatal(err)
 			}
 			heal()
-			wantContents(t, a, "counter=103")
+			wantContents(t, a, "counter=103 counter")
 		})
 	}
 }
@@ -315,28 +319,41 @@ func TestRestoreReplacesOutdatedExpiries(t *testing.T) {
 	})
 }
 
-func TestReaderOfLogFindsRestoredEntries(t *testing.T) {
-	runDisaster(t, func(t *testing.T, d *disaster) {
-		read := func(m *nodetest.Machine, after client.Position) (values []string, last client.Position) {
-			for e, err := range client.NewKeyspace(m.Node.API(), "ks").Elements(t.Context(), "log", &client.ElementsOptions{After: after}) {
-				if err != nil {
-					t.Fatal(err)
-				}
-				values, last = append(values, string(e.Value)), e.Position
-			}
-			return values, last
-		}
-		update(t, d.lost, appendTo("log", "read"))
-		_, position := read(d.lost, "")
-		update(t, d.lost, appendTo("log", "unread"))
-		s, m := save(t, d.lost), d.rebuild()
-		if _, _, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() { update(t, m, appendTo("log", "new")) })); err != nil {
+// readLog returns the entries of the key "log" that follow a position, and the position of the last one.
+func readLog(t *testing.T, m *nodetest.Machine, after client.Position) (values []string, last client.Position) {
+	for e, err := range client.NewKeyspace(m.Node.API(), "ks").Elements(t.Context(), "log", &client.ElementsOptions{After: after}) {
+		if err != nil {
 			t.Fatal(err)
 		}
-		if got, _ := read(m, position); !slices.Equal(got, []string{"read", "unread", "new"}) {
-			t.Errorf("got %q after the old position, want all entries", got)
-		}
-	})
+		values, last = append(values, string(e.Value)), e.Position
+	}
+	return values, last
+}
+
+func TestReaderOfLogFindsRestoredEntries(t *testing.T) {
+	for _, source := range []string{"file", "removed keyspace"} {
+		runDisaster(t, func(t *testing.T, d *disaster) {
+			m := d.lost
+			update(t, m, appendTo("log", "read"))
+			_, position := readLog(t, m, "")
+			update(t, m, appendTo("log", "unread"))
+			var err error
+			if source == "file" {
+				s := save(t, m)
+				m = d.rebuild()
+				_, _, err = s.restore(m, backup.RestoreOptions{}, noHook)
+			} else if err = m.Node.RemoveKeyspace(t.Context(), "ks"); err == nil {
+				nodetest.Settle(10 * time.Second)
+				_, err = m.Node.RestoreKeyspace(t.Context(), "ks", nil)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, _ := readLog(t, m, position); !slices.Equal(got, []string{"read", "unread"}) {
+				t.Errorf("%s: got %q after the old position, want all entries", source, got)
+			}
+		})
+	}
 }
 
 // A node of version 0.5 ignores the condition of an update.
@@ -401,5 +418,46 @@ func TestRestoreKeepsAddsThatArriveAfterPartition(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantContents(t, a, "counter=1010002")
+	})
+}
+
+func TestRestoreOfFullLogKeepsAppendInFlight(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		machines := cluster.Form(nodetest.Shape{Agents: 2})
+		a, b := machines[0], machines[1]
+		update(t, b, add(client.VerbLogCap, "log", 2), appendTo("log", "1"), appendTo("log", "2"))
+		update(t, a, put("k", "v"))
+		nodetest.AwaitConverged(t, "ks", a, b)
+		s := save(t, a)
+		update(t, a, del("log"), del("k"))
+		nodetest.AwaitConverged(t, "ks", a, b)
+		cluster.Net.Isolate(b.Name())
+		nodetest.Settle(time.Second)
+		update(t, b, appendTo("log", "new"))
+		nodetest.Settle(time.Second)
+		if _, _, err := s.restore(a, backup.RestoreOptions{}, noHook); err != nil {
+			t.Fatal(err)
+		}
+		cluster.Net.Heal()
+		nodetest.AwaitConverged(t, "ks", a, b)
+		wantContents(t, a, "k=v log log=2 log=new")
+	})
+}
+
+func TestCombineKeepsFlagsOfEqualValue(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		m := d.lost
+		flagged := func(key string, flags uint64) []client.Change {
+			return []client.Change{put(key, "v"), consulmount.SetFlags(key, []byte("v"), flags)}
+		}
+		update(t, m, flagged("kept", 5)...)
+		call := &client.Call{Op: client.OpUpdate, Keyspace: "ks", Steps: append(flagged("kept", 7), flagged("missing", 7)...), OnlyMissing: true, Combine: new(undo.Combine)}
+		if _, err := m.Node.API().Call(t.Context(), call); err != nil {
+			t.Fatal(err)
+		}
+		flags, err := consulmount.ReadAllFlags(t.Context(), client.NewKeyspace(m.Node.API(), "ks"))
+		if kept, restored := flags.Of("kept", []byte("v")), flags.Of("missing", []byte("v")); err != nil || kept != 5 || restored != 7 {
+			t.Errorf("got the flags %d and %d (%v), want 5 and 7", kept, restored, err)
+		}
 	})
 }

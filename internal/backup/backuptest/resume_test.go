@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -48,13 +49,15 @@ func TestRestoreOfMissingKeysListsIncompleteOnes(t *testing.T) {
 		}
 		write(d.lost, "new/", 100)
 		write(d.lost, "restored/", 100)
+		update(t, d.lost, appendTo("new/expiring", "1"), client.Change{Verb: client.VerbExpire, Key: "new/expiring", TTL: time.Hour})
 		s, m := save(t, d.lost), d.rebuild()
 		write(m, "restored/", 100)
 		write(m, "restored/", 1)
 		write(m, "new/", 1)
+		update(t, m, appendTo("new/expiring", "1"))
 		_, messages, err := s.restore(m, backup.RestoreOptions{Wins: backup.WinsMissing}, noHook)
-		if err != nil || strings.Count(messages, `skipped "new/`) != 2 || strings.Contains(messages, "restored/") {
-			t.Errorf("got %v and the messages %q, want only the two new keys listed", err, messages)
+		if err != nil || strings.Count(messages, `skipped "new/`) != 3 || strings.Contains(messages, "restored/") {
+			t.Errorf("got %v and the messages %q, want only the three new keys listed", err, messages)
 		}
 	})
 }

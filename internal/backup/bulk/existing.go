@@ -16,6 +16,7 @@ const (
 	lacksElements undo.Reason = "it lacks some of the saved elements; unless a client has removed them, restore only this keyspace again with --as NAME, " +
 		"and add the missing ones from there with 'meshkv set add' or 'meshkv map put' (--wins backup would discard all newer elements and values)"
 	lacksEntries undo.Reason = "it lacks some of the saved entries; to read them, restore only this keyspace again with --as NAME"
+	lacksExpiry  undo.Reason = "it lacks the saved expiry; unless a client has removed that, set it with 'meshkv expire'"
 	lacksAdds    undo.Reason = "it has not reached the saved value; if clients have started it from zero, restore only this keyspace again with --as NAME, " +
 		"and add the value from there with 'meshkv counter add'"
 )
@@ -35,14 +36,14 @@ func (m *Merger) keepOrFinish(have, want *KeyState, now time.Time) error {
 		return m.mergeLarge(have, want, steps(new(KeyState), rest), now)
 	}
 	w := &repair.Write{Key: want.Key}
-	if w.Skipped = lacking(have, want); w.Skipped == "" && m.CompareKept && !have.Differs(want, now) {
+	if w.Skipped = incompleteReason(have, want); w.Skipped == "" && m.CompareKept && !have.Differs(want, now) {
 		m.KeptEqual++
 	}
 	m.count(w)
 	return nil
 }
 
-// unfinishedLog returns the rest of the log want, if have is what some of the updates that write it leave. Otherwise it returns nil.
+// unfinishedLog returns the rest of the log want, if have is a prefix of it that ends at an update boundary. Otherwise it returns nil.
 func unfinishedLog(have, want *KeyState) *KeyState {
 	if have.Kind != client.TypeLog || want.Kind != client.TypeLog || len(have.Changes) >= len(want.Changes) {
 		return nil
@@ -65,8 +66,8 @@ func sameEntry(a, b KeyChange) bool {
 	return a.Verb == b.Verb && a.N == b.N && bytes.Equal(a.Value, b.Value)
 }
 
-// lacking returns the reason for listing a key that is kept, if it may lack a part of want. Otherwise it returns "".
-func lacking(have, want *KeyState) undo.Reason {
+// incompleteReason returns the reason for listing a key that is kept, if it may lack a part of want. Otherwise it returns "".
+func incompleteReason(have, want *KeyState) undo.Reason {
 	if have.Kind != want.Kind || len(have.Changes) == 0 {
 		return ""
 	}
@@ -84,6 +85,9 @@ func lacking(have, want *KeyState) undo.Reason {
 		// A full log may have evicted the saved entries.
 		if entries < capacity && last.Verb == client.VerbLogAppend && !slices.ContainsFunc(have.Changes, func(c KeyChange) bool { return sameEntry(c, last) }) {
 			return lacksEntries
+		}
+		if expires := want.Changes[len(want.Changes)-1].Verb == client.VerbExpire; expires && countValues(have.Changes) == len(have.Changes) {
+			return lacksExpiry
 		}
 	default:
 		if !have.hasElementsOf(want) {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sort"
 
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/reversal"
@@ -76,34 +77,43 @@ func withRemoved(h reversal.Removed, ch change) reversal.Removed {
 	return h
 }
 
-// endedTotals holds the removed cells of a counter that had no successor, by writer and newest first. It needs no live
-// cells, which are read at another time than the history, and it allows for a successor that has arrived out of order.
-type endedTotals map[crdt.Inc][]*crdt.Cell
+// endedTotals finds the removed cells of a counter that had no successor. It needs no live cells, which are
+// read at another time than the history, and it allows for a successor that has arrived out of order.
+type endedTotals struct {
+	cells map[crdt.Inc][]*crdt.Cell // by writer, newest first
+	paths map[crdt.Dot]string       // of the removed cells whose addition is still to come
+}
+
+func newEndedTotals() endedTotals {
+	return endedTotals{make(map[crdt.Inc][]*crdt.Cell), make(map[crdt.Dot]string)}
+}
 
 // back records the step that precedes those already recorded.
 func (e endedTotals) back(step Step) {
-	if step.Former {
-		return
-	}
 	for _, c := range step.Removed {
+		e.paths[c.Dot] = c.Path
 		if isCounter(c) {
-			cells := e[c.Dot.Inc]
-			i, _ := slices.BinarySearchFunc(cells, c, func(a, b *crdt.Cell) int { return b.Dot.Compare(a.Dot) })
-			e[c.Dot.Inc] = slices.Insert(cells, i, c)
+			e.cells[c.Dot.Inc] = slices.Insert(e.cells[c.Dot.Inc], e.firstBefore(c.Dot), c)
 		}
 	}
 	for _, dot := range step.Added {
-		cells := e[dot.Inc]
-		for len(cells) > 0 && cells[len(cells)-1].Dot.Seq < dot.Seq {
-			cells = cells[:len(cells)-1]
-		}
-		e[dot.Inc] = cells
+		path, known := e.paths[dot] // a cell that was never removed may succeed any earlier one
+		delete(e.paths, dot)
+		cells, i := e.cells[dot.Inc], e.firstBefore(dot)
+		left := slices.DeleteFunc(cells[i:], func(c *crdt.Cell) bool { return !known || c.Path == path })
+		e.cells[dot.Inc] = cells[:i+len(left)]
 	}
+}
+
+// firstBefore returns the index at which the older cells of dot's writer start.
+func (e endedTotals) firstBefore(dot crdt.Dot) int {
+	cells := e.cells[dot.Inc]
+	return sort.Search(len(cells), func(i int) bool { return cells[i].Dot.Seq < dot.Seq })
 }
 
 // adds returns the adds that come back if a writer has missed the removal of its total.
 func (e endedTotals) adds() reversal.Set {
-	parts := withoutIncrements(slices.Concat(slices.Collect(maps.Values(e))...))
+	parts := withoutIncrements(slices.Concat(slices.Collect(maps.Values(e.cells))...))
 	return parts.Totals.Union(parts.Baseline)
 }
 

@@ -68,7 +68,7 @@ func RemoveTTL(ttl []*crdt.Cell) Edit {
 // RemovedAdds summarizes the changes of a counter for [ToCounter], given the live cells of the key and
 // its changes, newest first.
 func RemovedAdds(live []*crdt.Cell, steps iter.Seq[Step]) (removed reversal.Removed) {
-	u, ended := newUnit(live, false), make(endedTotals)
+	u, ended := newUnit(live, false), newEndedTotals()
 	for step := range steps {
 		ended.back(step)
 		ch := u.state.resolve(step)

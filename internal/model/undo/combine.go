@@ -1,10 +1,9 @@
 package undo
 
 // Combine makes a restore keep what was written to an empty eventual keyspace while it runs. A node that has
-// survived the saved cluster may join meanwhile, and the fields tell its cells from those of clients. They are zero
-// unless the backup comes from another cluster.
+// survived the saved cluster may join meanwhile, and the fields tell its cells from those of clients.
 type Combine struct {
-	LastWriter uint64 `json:"last_writer,omitempty"` // the newest incarnation that the backup has seen
+	LastWriter uint64 `json:"last_writer,omitempty"` // the newest incarnation that the backup has seen; 0 unless it comes from another cluster
 	SavedMs    int64  `json:"saved_ms,omitempty"`    // when the backup was taken, in Unix milliseconds
 }
 
