@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/internal/model/undo"
@@ -19,11 +20,11 @@ var combinable = map[client.Verb]crdt.Kind{
 	client.VerbLogAppend: crdt.KindLog, client.VerbLogCap: crdt.KindLog,
 }
 
-// maxBackdating limits how far restored log entries are placed in the past.
+// maxBackdating limits restoredAt, because the backup's time comes from the clock of the machine that took it.
 const maxBackdating = time.Minute
 
-// restoredAt returns the place of restored log entries. They must precede the appends that are still in flight, or a full log
-// would evict those. They must also follow the positions of earlier readers, and the backup's time comes from another clock.
+// restoredAt returns the latest sort timestamp for restored log entries. They must precede the appends that are still
+// in flight, or a full log would evict those appends. They must also follow the positions that readers have from before the restore.
 func restoredAt(c *undo.Combine, now time.Time) crdt.HLC {
 	return crdt.HLCAt(max(c.SavedMs+1, now.Add(-maxBackdating).UnixMilli()))
 }
@@ -57,13 +58,18 @@ func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error)
 				missing = append(missing, client.Change{Verb: client.VerbPersist, Key: c.Key})
 			}
 		}
-		omitted := shown != nil && f.has(&c, shown) || keptValue && c.Key == managed.ConsulFlagsKey // a value's flags follow it
+		omitted := shown != nil && f.has(&c, shown) || keptValue && setsFlagsOf(&c, changes[i-1].Key)
 		if !omitted {
 			missing = append(missing, c)
 		}
 		keptValue = omitted && c.Verb == client.VerbPut
 	}
 	return missing, nil
+}
+
+// setsFlagsOf reports whether c changes the Consul flags of key.
+func setsFlagsOf(c *client.Change, key string) bool {
+	return c.Key == managed.ConsulFlagsKey && len(c.Path) > 0 && c.Path[0] == consulmount.Field(key)
 }
 
 // supersedes reports whether the backup is newer than c, which an old node has brought.

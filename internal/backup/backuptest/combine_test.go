@@ -451,7 +451,9 @@ func TestCombineKeepsFlagsOfEqualValue(t *testing.T) {
 			return []client.Change{put(key, "v"), consulmount.SetFlags(key, []byte("v"), flags)}
 		}
 		update(t, m, flagged("kept", 5)...)
-		call := &client.Call{Op: client.OpUpdate, Keyspace: "ks", Steps: append(flagged("kept", 7), flagged("missing", 7)...), OnlyMissing: true, Combine: new(undo.Combine)}
+		update(t, m, put("plain", "v"))
+		missing := flagged("missing", 7) // its flags follow another key, as they do if the keyspace serves no Consul prefix
+		call := &client.Call{Op: client.OpUpdate, Keyspace: "ks", Steps: append(flagged("kept", 7), missing[0], put("plain", "v"), missing[1]), OnlyMissing: true, Combine: new(undo.Combine)}
 		if _, err := m.Node.API().Call(t.Context(), call); err != nil {
 			t.Fatal(err)
 		}

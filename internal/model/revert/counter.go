@@ -81,7 +81,7 @@ func withRemoved(h reversal.Removed, ch change) reversal.Removed {
 // read at another time than the history, and it allows for a successor that has arrived out of order.
 type endedTotals struct {
 	cells map[crdt.Inc][]*crdt.Cell // by writer, newest first
-	paths map[crdt.Dot]string       // of the removed cells whose addition is still to come
+	paths map[crdt.Dot]string       // of the removed cells whose addition the backward walk has not reached
 }
 
 func newEndedTotals() endedTotals {
