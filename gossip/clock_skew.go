@@ -1,7 +1,6 @@
 package gossip
 
 import (
-	"maps"
 	"slices"
 	"time"
 )
@@ -9,17 +8,6 @@ import (
 // minNeighbors is the number of peer clocks needed to conclude that the local clock is
 // wrong.
 const minNeighbors = 3
-
-// ClockOffsets returns the LinkStats.ClockOffset of each peer that this node has heard from on one of the links.
-func ClockOffsets(links []LinkStats) []time.Duration {
-	offsets := make(map[PeerID]time.Duration)
-	for _, l := range links {
-		if l.Heard {
-			offsets[l.Peer] = l.ClockOffset
-		}
-	}
-	return slices.Collect(maps.Values(offsets))
-}
 
 // ClockOff checks whether the local clock is wrong. Each element of offsets says how
 // far one neighbor's clock is ahead of the local clock. ClockOff returns the median

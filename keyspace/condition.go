@@ -8,7 +8,6 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
 	"github.com/meshkv/meshkv/internal/model/undo"
@@ -69,7 +68,7 @@ func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error)
 
 // setsFlagsOf reports whether c changes the Consul flags of key.
 func setsFlagsOf(c *client.Change, key string) bool {
-	return c.Key == managed.ConsulFlagsKey && len(c.Path) > 0 && c.Path[0] == consulmount.Field(key)
+	return c.Key == managed.ConsulFlagsKey && len(c.Path) > 0 && c.Path[0] == managed.ConsulHash([]byte(key))
 }
 
 // supersedes reports whether the backup is newer than c, which an old node has brought.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/managed"
 )
 
 // Copies records the keys that an unfinished move has added to the eventual keyspace, as opposed
@@ -17,7 +18,7 @@ type Copies struct {
 
 // MarkCopy returns the change that adds p to the Copies. It must precede the changes of Put.
 func (m Mount) MarkCopy(p *Pair) client.Change {
-	return client.Change{Verb: client.VerbMapPut, Key: CopiesKey, Path: []string{m.field(p.Key)}, Value: []byte(hash(p.Value))}
+	return client.Change{Verb: client.VerbMapPut, Key: CopiesKey, Path: []string{m.field(p.Key)}, Value: []byte(managed.ConsulHash(p.Value))}
 }
 
 // MarkMove returns the change that must precede all others of a move. The record is then not empty
@@ -36,7 +37,9 @@ func (m Mount) ReadCopies(ctx context.Context, ks client.Keyspace) (Copies, erro
 func (c Copies) Empty() bool { return len(c.fields) == 0 }
 
 // Has reports whether p is a copy whose value nobody has changed.
-func (c Copies) Has(p *Pair) bool { return c.fields[c.mount.field(p.Key)] == hash(p.Value) }
+func (c Copies) Has(p *Pair) bool {
+	return c.fields[c.mount.field(p.Key)] == managed.ConsulHash(p.Value)
+}
 
 // Forget returns the changes that empty the record. They leave the keys in place.
 func (c Copies) Forget() (changes []client.Change) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/model/managed"
 )
 
 // Flags holds the fields of the map FlagsKey. The name of a field is the hash of a key whose flags
@@ -16,14 +17,14 @@ type Flags map[string]string
 
 // Field returns the name of the field for a key of the eventual keyspace, in the maps FlagsKey and
 // CopiesKey.
-func Field(name string) string { return hash([]byte(name)) }
+func Field(name string) string { return managed.ConsulHash([]byte(name)) }
 
 // Of returns the flags of a key of the eventual keyspace, given its value.
 func (f Flags) Of(name string, value []byte) (flags uint64) {
 	if len(f) == 0 {
 		return 0
 	}
-	if number, of, ok := strings.Cut(f[Field(name)], " "); ok && of == hash(value) {
+	if number, of, ok := strings.Cut(f[Field(name)], " "); ok && of == managed.ConsulHash(value) {
 		flags, _ = strconv.ParseUint(number, 10, 64) // only SetFlags writes the field
 	}
 	return flags
@@ -40,7 +41,7 @@ func (f Flags) Add(c *client.Change) {
 func SetFlags(name string, value []byte, flags uint64) client.Change {
 	c := client.Change{Verb: client.VerbMapRemove, Key: FlagsKey, Path: []string{Field(name)}}
 	if flags != 0 {
-		c.Verb, c.Value = client.VerbMapPut, fmt.Appendf(nil, "%d %s", flags, hash(value))
+		c.Verb, c.Value = client.VerbMapPut, fmt.Appendf(nil, "%d %s", flags, managed.ConsulHash(value))
 	}
 	return c
 }

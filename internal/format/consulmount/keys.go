@@ -2,8 +2,6 @@ package consulmount
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"strings"
@@ -89,11 +87,6 @@ func (m Mount) Delete(key string) []client.Change {
 }
 
 func (m Mount) field(key string) string { return Field(m.Stored(key)) }
-
-func hash(b []byte) string {
-	sum := sha256.Sum256(b)
-	return hex.EncodeToString(sum[:16])
-}
 
 func readMap(ctx context.Context, ks client.Keyspace, key string, o *client.ElementsOptions) (map[string]string, error) {
 	fields := make(map[string]string)

@@ -7,6 +7,8 @@ package managed
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
 	"strings"
 
 	"github.com/meshkv/meshkv/internal/model/program"
@@ -29,6 +31,12 @@ const (
 	ConsulFlagsKey  = "~meshkv/consul-flags"
 	ConsulCopiesKey = "~meshkv/consul-copies"
 )
+
+// ConsulHash returns the form in which the maps ConsulFlagsKey and ConsulCopiesKey store a key or a value.
+func ConsulHash(b []byte) string {
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:16])
+}
 
 // Moved is the reason for leaving alone what a move of a Consul prefix has written, or what was gone by then.
 const Moved undo.Reason = "a move of the Consul prefix has written it, or came after its change; no undo reaches back beyond a move"

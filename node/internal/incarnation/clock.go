@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/meshkv/meshkv/crdt"
-	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/base/pulse"
 	"github.com/meshkv/meshkv/keyspace"
 	"github.com/meshkv/meshkv/node/holdings"
@@ -66,7 +65,7 @@ func (m *Manager) neededClockRepair() clockRepair {
 
 // peersAgreeWithClock reports whether the median clock of the linked peers is close to this node's.
 func (m *Manager) peersAgreeWithClock() bool {
-	offsets := gossip.ClockOffsets(m.cfg.Replicas.Get(holdings.Members).Keyspace.Links())
+	offsets := peers.ClockOffsets(m.cfg.Replicas.Get(holdings.Members).Keyspace.Links())
 	slices.Sort(offsets)
 	return len(offsets) > 0 && offsets[len(offsets)/2].Abs() < time.Minute
 }

@@ -72,7 +72,7 @@ func New(cfg Config) *Keeper { return &Keeper{cfg: cfg, store: openStore(cfg.Dir
 // ClockLag returns how far this node's clock is behind the median clock of its linked peers, or 0 if that is
 // within the normal drift. The records of a removal have to last that much longer, because they expire by each reader's clock.
 func (k *Keeper) ClockLag() time.Duration {
-	offsets := gossip.ClockOffsets(k.cfg.Links())
+	offsets := peers.ClockOffsets(k.cfg.Links())
 	// With a single peer, either clock may be the wrong one.
 	if median, _ := gossip.ClockOff(offsets, 0); len(offsets) > 1 && median > keyspace.MaxClockDrift/2 {
 		return median

@@ -76,7 +76,7 @@ func (r *Reporter) collectWarnings() (all []problem.Problem) {
 	if len(annotated) > 0 {
 		all = append(all, oldMemberWarnings(r.cfg.Directory.View().Monitored, annotated)...)
 	}
-	all = slices.Concat(all, clockSkewWarnings(gossip.ClockOffsets(links)), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
+	all = slices.Concat(all, clockSkewWarnings(peers.ClockOffsets(links)), r.cfg.Replicas.SyncWarnings(time.Now()), perKeyspace, r.cfg.Strong.Warnings(), r.cfg.Sealer.Warnings())
 	problem.AddCaution(all, len(all) > 0 && r.cfg.Health.InMinority())
 	return all
 }

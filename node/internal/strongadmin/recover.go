@@ -12,9 +12,9 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/consensus/host"
 	"github.com/meshkv/meshkv/consensus/placement"
-	"github.com/meshkv/meshkv/gossip"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/protocol"
+	"github.com/meshkv/meshkv/node/internal/peers"
 	"github.com/meshkv/meshkv/node/internal/system"
 )
 
@@ -158,7 +158,7 @@ func (a *Admin) checkEpochClock(floor uint64, backup time.Time) error {
 // of peers, it returns the smaller of the two middle offsets, so that one peer with a
 // wrong clock does not outweigh one peer with a correct clock.
 func (a *Admin) peerClockOffset() time.Duration {
-	offsets := gossip.ClockOffsets(a.cfg.Published.Links())
+	offsets := peers.ClockOffsets(a.cfg.Published.Links())
 	if len(offsets) == 0 {
 		return 0
 	}
