@@ -4,6 +4,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/internal/reversal"
 )
@@ -28,6 +29,54 @@ func IsCheckpoint(c *Cell) bool {
 	return c.Kind == KindCounter && ch == checkpointChain
 }
 
+// The paths of the totals of plainInc and recordInc share a prefix, and sort after those of processes.
+var repairPrefix, lastRepairPath = actorPath(totalPrefix, plainInc)[:len(totalPrefix)+7], revertedChain.path()
+
+// KeepsRepairOverhead reports whether replacing old with c is certain to leave the [RepairOverhead] of their key
+// unchanged, as an add does. It is not covered by the compatibility promise.
+func KeepsRepairOverhead(old, c *Cell) bool {
+	if old.Kind != KindCounter && c.Kind != KindCounter {
+		return true
+	}
+	return old.Kind == c.Kind && old.Path == c.Path && c.Path != baselinePath && !strings.HasPrefix(c.Path, repairPrefix)
+}
+
+// RepairOverhead is [Draft.RepairOverhead] for cells that have no pending changes.
+// It is not covered by the compatibility promise.
+func RepairOverhead(cells Cells, key string) int64 {
+	if last := cells.Last(key, lastRepairPath, KindCounter); last == nil || !strings.HasPrefix(last.Path, repairPrefix) {
+		return 0
+	}
+	d := Draft{r: &Replica{cells: cells}}
+	return d.RepairOverhead(key)
+}
+
+// RepairOverhead returns by how many bytes of keys, paths and values a repaired counter exceeds one that only
+// adds have written: the baseline and the cells of repairs, except for one total if no process has any.
+// It is not covered by the compatibility promise.
+func (d *Draft) RepairOverhead(key string) (bytes int64) {
+	repairs := slices.SortedFunc(d.cellsUnder(key, repairPrefix, KindCounter), ComparePaths)
+	if len(repairs) == 0 {
+		return 0
+	}
+	repairs = append(repairs, d.cellsAt(key, baselinePath, KindCounter)...)
+	for _, c := range repairs {
+		bytes += int64(len(c.Key) + len(c.Path) + len(c.Value))
+	}
+	if first := repairs[0]; d.countCells(key, KindCounter) == len(repairs) {
+		bytes -= int64(len(key) + len(first.Path) + len(first.Value) - len(recordOf(first)))
+	}
+	return bytes
+}
+
+// recordOf returns the record that follows the totals in the cell of a repair.
+func recordOf(c *Cell) []byte {
+	v := varintReader{c.Value}
+	v.next()
+	v.next()
+	return v.b
+}
+
 // CounterParts returns the parts of [Resolution.CounterValue]. Like [Draft.Rewrite], it is not covered by
 // the compatibility promise.
 func (r *Resolution) CounterParts(cells iter.Seq[*Cell], visible func(*Cell) bool) reversal.Counter {
@@ -42,14 +91,11 @@ func (c counter) parts() reversal.Counter {
 		parts.Plain = reversal.Totals{sum.plus, sum.minus}
 	}
 	for _, cell := range slices.SortedFunc(slices.Values(c.repairs), func(a, b *Cell) int { return b.Compare(a) }) {
-		record := varintReader{cell.Value}
-		record.next()
-		record.next()
 		if ch, _ := chainOf(cell.Path); ch == checkpointChain {
-			if checkpoint, ok := reversal.DecodeCheckpoint(record.b); ok {
+			if checkpoint, ok := reversal.DecodeCheckpoint(recordOf(cell)); ok {
 				parts.Checkpoints = append(parts.Checkpoints, checkpoint)
 			}
-		} else if reverted, ok := reversal.DecodeReverted(record.b); ok {
+		} else if reverted, ok := reversal.DecodeReverted(recordOf(cell)); ok {
 			parts.Reverted = parts.Reverted.Union(reverted)
 		}
 	}

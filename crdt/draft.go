@@ -51,9 +51,11 @@ type Draft struct {
 	// logs describes each log that this draft has trimmed to its capacity, by key. Any
 	// other removal from a log deletes that log from this cache.
 	logs       map[string]*draftLog
-	restoring  struct{ key, prefix string } // caches restoredPrefix for the last call of LogRestore
-	removedSet map[Dot]struct{}             // dots of the removed cells; built on the first lookup among more than maxRemovedScan
-	changed    keyFilter                    // the keys of the added and removed cells
+	removedSet map[Dot]struct{} // dots of the removed cells; built on the first lookup among more than maxRemovedScan
+	changed    keyFilter        // the keys of the added and removed cells
+	// restored caches lastRestored for restoredKey, the key of the last call of LogRestore.
+	restored    sortKey
+	restoredKey string
 	// newest is a cache for kindOf. It maps a key to the key's newest visible cell in
 	// the replica, ignoring cells that this draft has removed. Keys for which Cells.Top
 	// already returns that cell are not cached.

@@ -12,10 +12,30 @@ const (
 	entryPrefix = "e" // prefix of an entry's path; HLC, incarnation and seq (24 bytes) follow as the sort key
 	capPath     = "c" // path of the cell that stores the log's capacity
 
-	// The path of a restored entry has another HLC and incarnation in front, which are equal for all entries of one restore.
-	restoredPrefixLen = len(entryPrefix) + 16
-	restoredPathLen   = restoredPrefixLen + 24
+	entryPathLen = len(entryPrefix) + 24
 )
+
+// A sortKey orders the entries of a log. That of an appended entry holds the timestamp and the dot of the append.
+type sortKey struct {
+	at  HLC
+	inc Inc
+	seq uint64
+}
+
+func (k sortKey) path() string {
+	path := binary.BigEndian.AppendUint64([]byte(entryPrefix), uint64(k.at))
+	path = binary.BigEndian.AppendUint64(path, uint64(k.inc))
+	return string(binary.BigEndian.AppendUint64(path, k.seq))
+}
+
+// sortKeyOf is the inverse of sortKey.path. It returns zero for any other path.
+func sortKeyOf(path string) sortKey {
+	if len(path) != entryPathLen {
+		return sortKey{}
+	}
+	v := varintReader{[]byte(path[len(entryPrefix):])}
+	return sortKey{HLC(v.fixed()), Inc(v.fixed()), v.fixed()}
+}
 
 // MaxLogCap is the maximum and default number of entries that a log keeps.
 const MaxLogCap = 4096
@@ -30,7 +50,8 @@ func (d *Draft) LogAppend(key string, value []byte) error {
 	if err := d.trimLog(key, 1); err != nil {
 		return err
 	}
-	if err := d.addEntry(key, entryPrefix, value); err != nil {
+	dot := d.nextDot()
+	if err := d.addEntry(key, sortKey{d.at, dot.Inc, dot.Seq}, value); err != nil {
 		return err
 	}
 	d.logs[key].entries++
@@ -38,51 +59,8 @@ func (d *Draft) LogAppend(key string, value []byte) error {
 	return nil
 }
 
-// LogRestore adds an entry from a backup to a log, after the other restored entries, and before the appended ones
-// that are present or whose timestamp is at least before. It removes nothing: reads hide the entries that
-// exceed the capacity, and the next append removes them.
-// Like [Draft.Rewrite], it is not covered by the compatibility promise.
-func (d *Draft) LogRestore(key string, value []byte, before HLC) error {
-	if err := d.checkKind(key, KindLog); err != nil {
-		return err
-	}
-	delete(d.logs, key)
-	if d.restoring.key != key {
-		d.restoring.key, d.restoring.prefix = key, d.restoredPrefix(key, before)
-	}
-	return d.addEntry(key, d.restoring.prefix, value)
-}
-
-// restoredPrefix returns the prefix of a log's restored entries. It is not earlier than necessary, so that
-// a reader whose position dates from before the restore finds them.
-func (d *Draft) restoredPrefix(key string, before HLC) string {
-	at := uint64(min(d.at, before))
-	var restored *Cell
-	for c := range d.cellsUnder(key, entryPrefix, KindLog) {
-		// Prefer this writer's entries, so that those of two concurrent restores do not interleave.
-		if IsRestoredEntry(c) && (restored == nil || c.Dot.Inc == d.r.Inc()) {
-			restored = c
-		}
-		at = min(at, uint64(c.HLC))
-	}
-	if restored != nil {
-		return restored.Path[:restoredPrefixLen]
-	}
-	prefix := binary.BigEndian.AppendUint64([]byte(entryPrefix), max(at, 1)-1)
-	return string(binary.BigEndian.AppendUint64(prefix, uint64(d.r.Inc())))
-}
-
-// IsRestoredEntry reports whether [Draft.LogRestore] has written c. It is not covered by the compatibility promise.
-func IsRestoredEntry(c *Cell) bool {
-	return c.Kind == KindLog && len(c.Path) == restoredPathLen
-}
-
-func (d *Draft) addEntry(key, prefix string, value []byte) error {
-	dot := d.nextDot()
-	path := binary.BigEndian.AppendUint64([]byte(prefix), uint64(d.at))
-	path = binary.BigEndian.AppendUint64(path, uint64(dot.Inc))
-	path = binary.BigEndian.AppendUint64(path, dot.Seq)
-	return d.add(Cell{Key: key, Path: string(path), Kind: KindLog, Value: value})
+func (d *Draft) addEntry(key string, at sortKey, value []byte) error {
+	return d.add(Cell{Key: key, Path: at.path(), Kind: KindLog, Value: value})
 }
 
 // LogCap sets the number of entries that a log keeps, from 1 to MaxLogCap (the

@@ -10,6 +10,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -19,13 +20,14 @@ var combinable = map[client.Verb]crdt.Kind{
 	client.VerbLogAppend: crdt.KindLog, client.VerbLogCap: crdt.KindLog,
 }
 
-// maxBackdating limits restoredAt, because the backup's time comes from the clock of the machine that took it.
-const maxBackdating = time.Minute
-
-// restoredAt returns the latest sort timestamp for restored log entries. They must precede the appends that are still
-// in flight, or a full log would evict those appends. They must also follow the positions that readers have from before the restore.
-func restoredAt(c *undo.Combine, now time.Time) crdt.HLC {
-	return crdt.HLCAt(max(c.SavedMs+1, now.Add(-maxBackdating).UnixMilli()))
+// restoredAt returns the latest sort timestamp for restored log entries. They must precede the later appends
+// that have not arrived yet, or a full log would evict those appends. If an older member could hide
+// such entries from a reader, they get the current time. It must be called without k.mu.
+func (k *Keyspace) restoredAt(c *undo.Combine, now time.Time) crdt.HLC {
+	if k.env.Level != nil && k.env.Level(k.name) < protocol.LogCursors {
+		return crdt.HLCAt(now.UnixMilli() + 1)
+	}
+	return crdt.HLCAt(c.SavedMs + 1)
 }
 
 // A conditionFilter applies the condition of one update. Its caller must hold k.mu.

@@ -15,6 +15,7 @@
 //	keyspace.go                        Keyspace and Env
 //	read.go, write.go, watch.go        Get, List, Put, Delete, Watch
 //	typed.go, update.go, elements.go   sets, maps, counters and other types
+//	log_entries.go                     reads of logs
 //	expiry.go                          changing a key's expiry
 //	write_concern.go, syncer.go        waiting for acknowledgements from other members and their disks
 //	token.go, token_wait.go            consistency tokens

@@ -8,7 +8,6 @@ import (
 	"iter"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 
@@ -150,13 +149,14 @@ func (k *Keyspace) Elements(ctx context.Context, key string, o *client.ElementsO
 		}
 		w, n := tokenRecorder{k: k, out: opts.Token}, 0
 		var page []*crdt.Cell
+		log := crdt.ParseLogCursor(string(opts.After)) // used only if the key is a log
 		for at, more := string(opts.After), true; more; {
 			if err := ctx.Err(); err != nil {
 				yield(client.Element{}, err)
 				return
 			}
 			var err error
-			page, at, more, err = k.elements(page[:0], key, at, cmp.Or(opts.Limit, math.MaxInt)-n, &opts)
+			page, at, more, err = k.elements(page[:0], key, at, &log, cmp.Or(opts.Limit, math.MaxInt)-n, &opts)
 			if w.out != nil {
 				if werr := w.record(ctx, dotsOf(page)...); werr != nil {
 					err = werr
@@ -170,7 +170,12 @@ func (k *Keyspace) Elements(ctx context.Context, key string, o *client.ElementsO
 				return
 			}
 			for _, c := range page {
-				if !yield(k.element(c), nil) {
+				e := k.element(c)
+				if c.Kind == crdt.KindLog {
+					log.Pass(c)
+					e.Position = client.Position(log.String())
+				}
+				if !yield(e, nil) {
 					return
 				}
 				if n++; n == opts.Limit {
@@ -193,8 +198,8 @@ func (k *Keyspace) checkElements(ctx context.Context, key string, o *client.Elem
 
 // elements appends one page of key's elements to page, but at most limit. The argument after is the
 // position at which the previous page ended. If the result more is true, there are
-// further elements, and the caller passes the result last as the next position.
-func (k *Keyspace) elements(page []*crdt.Cell, key, after string, limit int, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
+// further elements, and the caller passes the result last as the next position. A log has one page, which follows the cursor log.
+func (k *Keyspace) elements(page []*crdt.Cell, key, after string, log *crdt.LogCursor, limit int, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.catchUpExpiry()
@@ -211,7 +216,7 @@ func (k *Keyspace) elements(page []*crdt.Cell, key, after string, limit int, o *
 		return page, "", false, err
 	}
 	if kind == crdt.KindLog {
-		return k.entries(page, key, after, limit, now), "", false, nil
+		return k.entries(page, key, log, limit, now), "", false, nil
 	}
 	if kind == crdt.KindMap && k.shadowedByParent(key, under, o.Under, now) {
 		return page, "", false, nil
@@ -303,46 +308,6 @@ func (k *Keyspace) shadowedByParent(key, path string, fields []string, nowMs int
 		}
 	}
 	return false
-}
-
-// countEntries returns the number of entries that reads of the log at key return, and the number
-// of older ones that they skip because concurrent appends have exceeded the log's capacity.
-func (k *Keyspace) countEntries(key string, nowMs int64) (entries, excess int) {
-	var caps []*crdt.Cell
-	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
-		if !setsCapacity(c) { // those cells sort before the entries
-			break
-		}
-		caps = append(caps, c)
-	}
-	all := k.index.CountShown(key, crdt.KindLog) - min(len(caps), 1)
-	entries = min(all, crdt.CapOf(slices.Values(caps)))
-	return entries, all - entries
-}
-
-// setsCapacity reports whether a cell of a log holds its capacity, and not an entry.
-func setsCapacity(c *crdt.Cell) bool { return len(c.Path) == 1 }
-
-// entries appends at most limit entries of the log at key that follow the position after.
-func (k *Keyspace) entries(page []*crdt.Cell, key, after string, limit int, nowMs int64) []*crdt.Cell {
-	_, excess := k.countEntries(key, nowMs)
-	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
-		if excess == 0 {
-			break
-		}
-		if !setsCapacity(c) {
-			after, excess = max(after, c.Path), excess-1
-		}
-	}
-	for c := range k.visibleFrom(key, after+"\x00", crdt.KindLog, nowMs) {
-		if len(page) == limit {
-			break
-		}
-		if !setsCapacity(c) {
-			page = append(page, c)
-		}
-	}
-	return page
 }
 
 // element converts a cell to its user-facing form.

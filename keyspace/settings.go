@@ -204,10 +204,13 @@ func (k *Keyspace) growthOfBatch(d *crdt.Draft) (g growth) {
 	if k.rules.Load() == nil {
 		return growth{}
 	}
-	fresh := make(map[string]struct{})
+	fresh, counters := make(map[string]struct{}), make(map[string]struct{})
 	for c := range d.Added() {
 		if c.Kind != crdt.KindExpiry { // an expiry cell is always hidden
 			g.bytes += cells.Bytes(c)
+		}
+		if c.Kind == crdt.KindCounter {
+			counters[c.Key] = struct{}{}
 		}
 		if g.puts++; !k.keyTakesQuota(c.Key) {
 			fresh[c.Key] = struct{}{}
@@ -215,6 +218,12 @@ func (k *Keyspace) growthOfBatch(d *crdt.Draft) (g growth) {
 	}
 	for c := range d.Removed() {
 		g.bytes -= k.quotaBytes(c)
+		if c.Kind == crdt.KindCounter && k.lifetimes.visible(c) {
+			counters[c.Key] = struct{}{}
+		}
+	}
+	for key := range counters {
+		g.bytes += crdt.RepairOverhead(k.index, key) - d.RepairOverhead(key)
 	}
 	g.keys = int64(len(fresh))
 	return g

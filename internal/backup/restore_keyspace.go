@@ -135,8 +135,7 @@ func (k *keyspaceRestore) run(ctx context.Context, c *bulk.Conn) (err error) {
 	return err
 }
 
-// warnIfFull warns if an eventual keyspace exceeds its size limit, which a restore overrides. A restored counter
-// can be larger than the saved one.
+// warnIfFull warns if an eventual keyspace exceeds its size limit, which a restore overrides.
 func (k *keyspaceRestore) warnIfFull(ctx context.Context) {
 	t := k.target
 	info, err := t.Keyspace.Info(ctx)

@@ -10,6 +10,12 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 )
 
+// The paths of two cells that count toward crdt.RepairOverhead.
+const (
+	baselinePath   = "b"
+	checkpointPath = "t\xff\xff\xff\xff\xff\xff\xff\xff\x80\x00\x00\x00\x00\x00\x00\x00"
+)
+
 // Index returns the same results as crdt.MapCells, with the newest cell first.
 func TestIndexEqualsMapCells(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -20,7 +26,7 @@ func TestIndexEqualsMapCells(t *testing.T) {
 			seq++
 			return &crdt.Cell{
 				Key:   rapid.SampledFrom([]string{"a", "a", "b", "c"}).Draw(t, "key"),
-				Path:  rapid.SampledFrom([]string{"", "p", "pq", "r"}).Draw(t, "path"),
+				Path:  rapid.SampledFrom([]string{"", "p", "pq", "r", baselinePath, checkpointPath}).Draw(t, "path"),
 				Kind:  rapid.SampledFrom([]crdt.Kind{crdt.KindSet, crdt.KindCounter}).Draw(t, "kind"),
 				Dot:   crdt.Dot{Inc: 1, Seq: seq},
 				HLC:   crdt.HLC(rapid.IntRange(0, 3).Draw(t, "hlc")),
@@ -52,7 +58,7 @@ func TestIndexEqualsMapCells(t *testing.T) {
 				live = append(live, c)
 			}
 			x.Warm(2*warmBatch+3, func(i int) string { return string(rune('a' + i%5)) })
-			bytes := int64(0)
+			bytes := -crdt.RepairOverhead(model, "a") - crdt.RepairOverhead(model, "b") - crdt.RepairOverhead(model, "c")
 			for c := range model.All() {
 				bytes += Bytes(c)
 				if x.ByDot(c.Dot) != c {

@@ -62,7 +62,7 @@ func (x *Index) indexBlock(b *cellblock.Block, first ref) (repeated []ref) {
 		}
 		x.newest.insertReserved(c.Key, r)
 		x.dots.add(c.Dot, r)
-		bytes += Bytes(&c)
+		bytes += Bytes(&c) - x.overhead(&c)
 	}
 	x.len.Add(int64(slabCells - len(repeated)))
 	x.bytes.Add(bytes)

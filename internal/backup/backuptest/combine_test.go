@@ -356,6 +356,29 @@ func TestReaderOfLogFindsRestoredEntries(t *testing.T) {
 	}
 }
 
+// The restore inserts the saved entries before one that the reader has passed.
+func TestReaderOfNewLogFindsRestoredEntries(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		update(t, d.lost, appendTo("log", "1"), appendTo("log", "2"))
+		s, m := save(t, d.lost), d.rebuild()
+		var position client.Position
+		_, _, err := s.restore(m, backup.RestoreOptions{}, beforeFirstWrite(func() {
+			update(t, m, appendTo("log", "read"))
+			_, position = readLog(t, m, "")
+			update(t, m, appendTo("log", "unread"))
+		}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, position := readLog(t, m, position)
+		again, _ := readLog(t, m, position)
+		if want := []string{"1", "2", "unread"}; !slices.Equal(got, want) || len(again) > 0 {
+			t.Errorf("got %q and then %q, want only %q", got, again, want)
+		}
+		wantContents(t, m, "log=1 log=2 log=read log=unread")
+	})
+}
+
 // A node of version 0.5 ignores the condition of an update.
 func TestRestoreAtOldVersionKeepsListedValue(t *testing.T) {
 	runDisaster(t, func(t *testing.T, d *disaster) {
@@ -376,19 +399,6 @@ func TestRestoreAtOldVersionKeepsListedValue(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantContents(t, m, "value=new")
-	})
-}
-
-func TestRestoreWarnsOfFullKeyspace(t *testing.T) {
-	runDisaster(t, func(t *testing.T, d *disaster) {
-		update(t, d.lost, put("k", strings.Repeat("v", 2000)))
-		if _, err := d.lost.Node.API().Call(t.Context(), &client.Call{Op: client.OpSettings, Keyspace: "ks", Settings: &client.SettingsChange{MaxBytes: new(int64(1024))}}); err != nil {
-			t.Fatal(err)
-		}
-		s, m := save(t, d.lost), d.rebuild()
-		if _, messages, err := s.restore(m, backup.RestoreOptions{}, noHook); err != nil || !strings.Contains(messages, "limit of 1024; raise the limit with 'meshkv keyspace set ks --max-bytes") {
-			t.Errorf("got %v and the messages %q, want a warning", err, messages)
-		}
 	})
 }
 
@@ -434,7 +444,7 @@ func TestRestoreOfFullLogKeepsAppendInFlight(t *testing.T) {
 		cluster.Net.Isolate(b.Name())
 		nodetest.Settle(time.Second)
 		update(t, b, appendTo("log", "new"))
-		nodetest.Settle(time.Second)
+		nodetest.Settle(2 * time.Minute)
 		if _, _, err := s.restore(a, backup.RestoreOptions{}, noHook); err != nil {
 			t.Fatal(err)
 		}

@@ -2,7 +2,9 @@ package backuptest
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -74,5 +76,24 @@ func TestRestoreReplacesFullLogs(t *testing.T) {
 		}
 		d.restore(s, m, backup.WinsBackup)
 		wantContents(t, m, "a=saved b=saved c=saved")
+	})
+}
+
+func TestRejectedReplacementKeepsLog(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		m := d.lost
+		update(t, m, appendTo("log", "saved"))
+		s := save(t, m)
+		update(t, m, appendTo("log", "new"))
+		s.intercept = func(call *client.Call) (*client.Reply, error) {
+			if slices.ContainsFunc(call.Steps, func(c client.Change) bool { return c.Verb == client.VerbLogAppend }) {
+				return nil, client.ErrTooLarge // as for an entry that exceeds the keyspace's limit
+			}
+			return nil, nil
+		}
+		if _, _, err := s.restore(m, backup.RestoreOptions{Wins: backup.WinsBackup}, noHook); !errors.Is(err, client.ErrTooLarge) {
+			t.Errorf("got %v, want the node's error", err)
+		}
+		wantContents(t, m, "log=saved log=new")
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 )
 
@@ -64,7 +65,7 @@ const maxShortenings = 16
 // shortenLog repeats w, which replaces a log and has failed with err, if the log has more entries than one
 // update can delete. Lowering the capacity removes as many as possible.
 func (s *updates) shortenLog(ctx context.Context, w *repair.Write, err error) error {
-	for i := 0; i < maxShortenings && errors.Is(err, client.ErrTooLarge); i++ {
+	for i := 0; i < maxShortenings && oldmessage.TooManyRemovals.In(err); i++ {
 		if err = s.write(ctx, []client.Change{{Verb: client.VerbLogCap, Key: w.Key, N: 1}}, false); err == nil {
 			err = s.write(ctx, w.Changes, false)
 		}

@@ -29,13 +29,14 @@ const (
 
 // The messages that this version still sends. Each source builds its text from the constant, or has a test.
 const (
-	CreateStrong  Message = "create it with mode strong"
-	TxnAPIs       Message = "(Strong.Txn or POST /v1/txn)"
-	SchemaNotJSON Message = "the schema is not valid JSON"
-	NoKeyspace    Message = "not found: no such keyspace"
-	NotReachable  Message = "node not reachable"
-	NoQuorum      Message = "no quorum"
-	Deadline      Message = ": context deadline exceeded"
+	CreateStrong    Message = "create it with mode strong"
+	TxnAPIs         Message = "(Strong.Txn or POST /v1/txn)"
+	SchemaNotJSON   Message = "the schema is not valid JSON"
+	NoKeyspace      Message = "not found: no such keyspace"
+	NotReachable    Message = "node not reachable"
+	NoQuorum        Message = "no quorum"
+	TooManyRemovals Message = "batch is too large: it removes more than"
+	Deadline        Message = ": context deadline exceeded"
 )
 
 // The names that mark a node's message as having its own advice. Unlike sentences, they never change.

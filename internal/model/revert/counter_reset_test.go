@@ -191,3 +191,38 @@ func TestAddToCounterKeepsAddsOfBusyWriter(t *testing.T) {
 		}
 	})
 }
+
+// The history records an add that overtakes its predecessor as a removal. No repair may take that for a delete, and
+// discard the adds that arrive later.
+func TestRepairKeepsLaterAddsOfBusyWriter(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const first, saved = 1 << 10, 1 << 20
+		writer, r := newReplica(t, 2), newReplica(t, 1)
+		r.do(Unselected, count(first))
+		for i := range 6 {
+			writer.do(Unselected, count(1<<i))
+		}
+		ops, seen := rapid.Permutation(writer.ops).Draw(t, "order"), uint64(0)
+		arrived := rapid.IntRange(1, len(ops)).Draw(t, "arrived")
+		for i, op := range ops[:arrived] {
+			r.Apply(op)
+			if seen = max(seen, op.Dot.Seq); i == arrived-1 || rapid.Bool().Draw(t, "ends step") {
+				r.record(Unselected)
+			}
+		}
+		want := int64(1<<len(ops) - 1<<seen) // a total includes all earlier adds
+		if rapid.Bool().Draw(t, "restore") {
+			r.restore(saved)
+			want += saved
+		} else {
+			r.rollBack(1)
+			want += first
+		}
+		for _, op := range ops[arrived:] {
+			r.Apply(op)
+		}
+		if r.number() != want {
+			t.Fatalf("got %d, want %d", r.number(), want)
+		}
+	})
+}
