@@ -81,7 +81,8 @@ type View struct {
 }
 
 // A Position is an opaque cursor within the elements of a key. It is valid on every
-// node. The empty Position precedes all elements.
+// node. The empty Position precedes all elements. Do not compare positions: two reads of a restored
+// log may return different ones for the same entry.
 type Position string
 
 // An Element is one element of a set, one field of a map that has a value, or one entry

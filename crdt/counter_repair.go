@@ -29,44 +29,41 @@ func IsCheckpoint(c *Cell) bool {
 	return c.Kind == KindCounter && ch == checkpointChain
 }
 
-// The paths of the totals of plainInc and recordInc share a prefix, and sort after those of processes.
-var repairPrefix, lastRepairPath = actorPath(totalPrefix, plainInc)[:len(totalPrefix)+7], revertedChain.path()
+// repairPrefix starts the paths of the totals of plainInc and recordInc.
+var repairPrefix = actorPath(totalPrefix, plainInc)[:len(totalPrefix)+7]
 
-// KeepsRepairOverhead reports whether replacing old with c is certain to leave the [RepairOverhead] of their key
-// unchanged, as an add does. It is not covered by the compatibility promise.
-func KeepsRepairOverhead(old, c *Cell) bool {
-	if old.Kind != KindCounter && c.Kind != KindCounter {
-		return true
-	}
-	return old.Kind == c.Kind && old.Path == c.Path && c.Path != baselinePath && !strings.HasPrefix(c.Path, repairPrefix)
+// IsBookkeeping reports whether c is the baseline of a counter or the cell of a repair, and so may count
+// toward [RepairOverhead]. It is not covered by the compatibility promise.
+func IsBookkeeping(c *Cell) bool {
+	return c.Kind == KindCounter && (c.Path == baselinePath || strings.HasPrefix(c.Path, repairPrefix))
 }
 
 // RepairOverhead is [Draft.RepairOverhead] for cells that have no pending changes.
 // It is not covered by the compatibility promise.
-func RepairOverhead(cells Cells, key string) int64 {
-	if last := cells.Last(key, lastRepairPath, KindCounter); last == nil || !strings.HasPrefix(last.Path, repairPrefix) {
-		return 0
-	}
-	d := Draft{r: &Replica{cells: cells}}
+func RepairOverhead(cells Cells, key string, visible func(*Cell) bool) (bytes int64, repaired bool) {
+	d := Draft{r: &Replica{cells: cells}, visible: visible}
 	return d.RepairOverhead(key)
 }
 
-// RepairOverhead returns by how many bytes of keys, paths and values a repaired counter exceeds one that only
-// adds have written: the baseline and the cells of repairs, except for one total if no process has any.
+// RepairOverhead returns the size of the visible baseline and repair cells of a counter, if it has any of the latter.
+// If the counter has no other cells, one total is left out, so that it takes as much quota as a counter with one writer.
 // It is not covered by the compatibility promise.
-func (d *Draft) RepairOverhead(key string) (bytes int64) {
-	repairs := slices.SortedFunc(d.cellsUnder(key, repairPrefix, KindCounter), ComparePaths)
+func (d *Draft) RepairOverhead(key string) (bytes int64, repaired bool) {
+	hidden := func(c *Cell) bool { return !d.isNew(c) && !d.visible(c) }
+	repairs := slices.DeleteFunc(slices.Collect(d.cellsUnder(key, repairPrefix, KindCounter)), hidden)
 	if len(repairs) == 0 {
-		return 0
+		return 0, false
 	}
-	repairs = append(repairs, d.cellsAt(key, baselinePath, KindCounter)...)
-	for _, c := range repairs {
+	first := slices.MinFunc(repairs, ComparePaths)
+	for _, c := range append(repairs, slices.DeleteFunc(d.cellsAt(key, baselinePath, KindCounter), hidden)...) {
 		bytes += int64(len(c.Key) + len(c.Path) + len(c.Value))
 	}
-	if first := repairs[0]; d.countCells(key, KindCounter) == len(repairs) {
-		bytes -= int64(len(key) + len(first.Path) + len(first.Value) - len(recordOf(first)))
+	for c := range d.cellsUnder(key, "", KindCounter) {
+		if !IsBookkeeping(c) && !hidden(c) {
+			return bytes, true
+		}
 	}
-	return bytes
+	return bytes - int64(len(key)+len(first.Path)+len(first.Value)-len(recordOf(first))), true
 }
 
 // recordOf returns the record that follows the totals in the cell of a repair.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
@@ -20,14 +19,14 @@ var combinable = map[client.Verb]crdt.Kind{
 	client.VerbLogAppend: crdt.KindLog, client.VerbLogCap: crdt.KindLog,
 }
 
-// restoredAt returns the latest sort timestamp for restored log entries. They must precede the later appends
-// that have not arrived yet, or a full log would evict those appends. If an older member could hide
-// such entries from a reader, they get the current time. It must be called without k.mu.
-func (k *Keyspace) restoredAt(c *undo.Combine, now time.Time) crdt.HLC {
-	if k.env.Level != nil && k.env.Level(k.name) < protocol.LogCursors {
-		return crdt.HLCAt(now.UnixMilli() + 1)
+// restoredBefore returns the timestamp that restored log entries must precede, so that a full log does not evict the
+// later appends that have not arrived yet. It returns zero, for the end of the log, while an older member would hide
+// such entries from readers. It must be called without the keyspace's lock.
+func restoredBefore(env *Env, keyspace string, c *undo.Combine) crdt.HLC {
+	if env.Level != nil && env.Level(keyspace) < protocol.LogCursors {
+		return 0
 	}
-	return crdt.HLCAt(c.SavedMs + 1)
+	return crdt.HLCAt(max(c.SavedMs, 0) + 1)
 }
 
 // A conditionFilter applies the condition of one update. Its caller must hold k.mu.

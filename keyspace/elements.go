@@ -149,14 +149,14 @@ func (k *Keyspace) Elements(ctx context.Context, key string, o *client.ElementsO
 		}
 		w, n := tokenRecorder{k: k, out: opts.Token}, 0
 		var page []*crdt.Cell
-		log := crdt.ParseLogCursor(string(opts.After)) // used only if the key is a log
+		cursor := crdt.ParseLogCursor(string(opts.After)) // used only if the key is a log
 		for at, more := string(opts.After), true; more; {
 			if err := ctx.Err(); err != nil {
 				yield(client.Element{}, err)
 				return
 			}
 			var err error
-			page, at, more, err = k.elements(page[:0], key, at, &log, cmp.Or(opts.Limit, math.MaxInt)-n, &opts)
+			page, at, more, err = k.elements(page[:0], key, at, cursor, cmp.Or(opts.Limit, math.MaxInt)-n, &opts)
 			if w.out != nil {
 				if werr := w.record(ctx, dotsOf(page)...); werr != nil {
 					err = werr
@@ -172,8 +172,8 @@ func (k *Keyspace) Elements(ctx context.Context, key string, o *client.ElementsO
 			for _, c := range page {
 				e := k.element(c)
 				if c.Kind == crdt.KindLog {
-					log.Pass(c)
-					e.Position = client.Position(log.String())
+					cursor.Pass(c)
+					e.Position = client.Position(cursor.String())
 				}
 				if !yield(e, nil) {
 					return
@@ -198,8 +198,8 @@ func (k *Keyspace) checkElements(ctx context.Context, key string, o *client.Elem
 
 // elements appends one page of key's elements to page, but at most limit. The argument after is the
 // position at which the previous page ended. If the result more is true, there are
-// further elements, and the caller passes the result last as the next position. A log has one page, which follows the cursor log.
-func (k *Keyspace) elements(page []*crdt.Cell, key, after string, log *crdt.LogCursor, limit int, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
+// further elements, and the caller passes the result last as the next position. A log has one page, which starts at cursor.
+func (k *Keyspace) elements(page []*crdt.Cell, key, after string, cursor crdt.LogCursor, limit int, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.catchUpExpiry()
@@ -216,7 +216,7 @@ func (k *Keyspace) elements(page []*crdt.Cell, key, after string, log *crdt.LogC
 		return page, "", false, err
 	}
 	if kind == crdt.KindLog {
-		return k.entries(page, key, log, limit, now), "", false, nil
+		return k.entries(page, key, cursor, limit, now), "", false, nil
 	}
 	if kind == crdt.KindMap && k.shadowedByParent(key, under, o.Under, now) {
 		return page, "", false, nil

@@ -25,25 +25,23 @@ func (k *Keyspace) countEntries(key string, nowMs int64) (entries, excess int) {
 func setsCapacity(c *crdt.Cell) bool { return len(c.Path) == 1 }
 
 // entries appends at most limit entries of the log at key that follow the cursor.
-func (k *Keyspace) entries(page []*crdt.Cell, key string, cursor *crdt.LogCursor, limit int, nowMs int64) []*crdt.Cell {
+func (k *Keyspace) entries(page []*crdt.Cell, key string, cursor crdt.LogCursor, limit int, nowMs int64) []*crdt.Cell {
 	_, excess := k.countEntries(key, nowMs)
-	after := cursor.Path
-	var restored []*crdt.Cell
+	evicted := "" // the path of the last entry that exceeds the capacity
 	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
-		if setsCapacity(c) {
-			continue
-		}
-		if excess > 0 {
-			after, excess = max(after, c.Path), excess-1
-			continue
-		}
-		if c.Path > cursor.Path || !crdt.IsRestoredEntry(c) { // a restore inserts at the start of the log
+		if excess == 0 {
 			break
 		}
-		restored = append(restored, c)
+		if !setsCapacity(c) {
+			evicted, excess = c.Path, excess-1
+		}
 	}
-	missed := cursor.Missed(restored)
-	page = append(page, missed[:min(len(missed), limit)]...)
+	for _, c := range cursor.Missed(func(yield func(*crdt.Cell) bool) { k.index.DescendShown(key, yield) }) {
+		if len(page) < limit && c.Path > evicted && k.visibleIn(k.resolutions.get(key), c, nowMs) {
+			page = append(page, c)
+		}
+	}
+	after := max(cursor.Path, evicted)
 	for c := range k.visibleFrom(key, after+"\x00", crdt.KindLog, nowMs) {
 		if len(page) == limit {
 			break

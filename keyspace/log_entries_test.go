@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,26 +87,97 @@ func TestLogReaderGetsEachEntryOnce(t *testing.T) {
 	})
 }
 
-// A member of version 0.5 returns only the entries whose path is greater than the reader's position.
-func TestRestoreBesideOldMemberFollowsEarlierPositions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		env := testEnv()
-		env.Level = func(string) int { return protocol.LogCursors - 1 }
-		k := openEmpty(env)
-		write := func(ctx context.Context) (path string) {
-			time.Sleep(time.Second)
-			if _, err := k.Update(ctx, []client.Change{{Verb: client.VerbLogAppend, Key: "log"}}, nil); err != nil {
+// restoreEntries writes log entries as the restore of a backup from the time saved does.
+func restoreEntries(t *testing.T, k *Keyspace, saved time.Time, values ...string) {
+	t.Helper()
+	writeEntries(t, op.WithCondition(t.Context(), op.Condition{Combine: &undo.Combine{SavedMs: saved.UnixMilli()}}), k, values...)
+}
+
+func writeEntries(t *testing.T, ctx context.Context, k *Keyspace, values ...string) {
+	t.Helper()
+	time.Sleep(time.Second)
+	var changes []client.Change
+	for _, v := range values {
+		changes = append(changes, client.Change{Verb: client.VerbLogAppend, Key: "log", Value: []byte(v)})
+	}
+	if _, err := k.Update(ctx, changes, nil); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantEntries reads the log after a position, one entry per call, and returns the last position.
+func wantEntries(t *testing.T, k *Keyspace, after client.Position, want string) client.Position {
+	t.Helper()
+	var got []string
+	for range len(want) + 1 {
+		for e, err := range k.Elements(t.Context(), "log", &client.ElementsOptions{After: after, Limit: 1}) {
+			if err != nil {
 				t.Fatal(err)
 			}
-			return k.index.Top("log").Path
+			got, after = append(got, string(e.Value)), e.Position
 		}
-		restoring := op.WithCondition(t.Context(), op.Condition{Combine: &undo.Combine{SavedMs: time.Now().UnixMilli()}})
-		position := write(t.Context())
-		if _, err := k.Delete(t.Context(), "log", nil); err != nil {
-			t.Fatal(err)
+	}
+	if strings.Join(got, " ") != want {
+		t.Errorf("got %q, want %s", got, want)
+	}
+	return after
+}
+
+// A member of version 0.5 returns only the entries whose path is greater than the reader's position, and drops its suffix.
+func TestRestoreBesideOldMemberAppends(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		env, level, saved := testEnv(), protocol.LogCursors-1, time.Now()
+		env.Level = func(string) int { return level }
+		k := openEmpty(env)
+		writeEntries(t, t.Context(), k, "a")
+		restoreEntries(t, k, saved, "1", "2")
+		if got, want := wantEntries(t, k, "", "a 1 2"), k.index.Top("log").Path; string(got) != want {
+			t.Errorf("got the position %x, want the path %x", string(got), want)
 		}
-		if restored := write(restoring); restored <= position {
-			t.Errorf("the restored entry has the path %x, want one after %x", restored, position)
+		level++
+		restoreEntries(t, k, saved, "3")
+		wantEntries(t, k, "", "a 1 2 3")
+	})
+}
+
+// replicate exchanges the writes of a linked pair.
+func replicate(a, b *Keyspace, exchange func()) {
+	for range 3 {
+		time.Sleep(time.Second)
+		a.Tick(time.Now())
+		b.Tick(time.Now())
+		exchange()
+	}
+}
+
+func TestRestoreOfLogContinuesAtAnotherNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, exchange := linkedPair(t, testEnv(), peerEnv())
+		saved := time.Now()
+		writeEntries(t, t.Context(), a, "new")
+		restoreEntries(t, a, saved, "1", "2")
+		replicate(a, b, exchange)
+		restoreEntries(t, a, saved, "3", "4")
+		restoreEntries(t, b, saved, "5", "6") // before it has the previous batch
+		replicate(a, b, exchange)
+		restoreEntries(t, a, saved, "7")
+		wantEntries(t, a, "", "1 2 3 4 5 6 7 new")
+		if n, err := client.LogOf(a, "log").Len(t.Context()); n != 8 || err != nil {
+			t.Errorf("Len: got %d, %v, want 8", n, err)
 		}
+	})
+}
+
+func TestLogReaderFindsRestoredEntriesBehindOlderAppend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, exchange := linkedPair(t, testEnv(), peerEnv())
+		writeEntries(t, t.Context(), b, "old")
+		saved := time.Now().Add(time.Millisecond)
+		writeEntries(t, t.Context(), a, "new")
+		position := wantEntries(t, a, "", "new")
+		restoreEntries(t, a, saved, "1", "2")
+		replicate(a, b, exchange)
+		wantEntries(t, a, "", "old 1 2 new")
+		wantEntries(t, a, position, "1 2")
 	})
 }

@@ -204,26 +204,28 @@ func (k *Keyspace) growthOfBatch(d *crdt.Draft) (g growth) {
 	if k.rules.Load() == nil {
 		return growth{}
 	}
-	fresh, counters := make(map[string]struct{}), make(map[string]struct{})
+	fresh, repaired := make(map[string]struct{}), make(map[string]int64) // the latter holds the overhead before the batch
+	noteOverhead := func(c *crdt.Cell) {
+		if bytes, ok := k.index.Overhead(c.Key); ok || crdt.IsBookkeeping(c) {
+			repaired[c.Key] = bytes
+		}
+	}
 	for c := range d.Added() {
 		if c.Kind != crdt.KindExpiry { // an expiry cell is always hidden
 			g.bytes += cells.Bytes(c)
 		}
-		if c.Kind == crdt.KindCounter {
-			counters[c.Key] = struct{}{}
-		}
 		if g.puts++; !k.keyTakesQuota(c.Key) {
 			fresh[c.Key] = struct{}{}
 		}
+		noteOverhead(c)
 	}
 	for c := range d.Removed() {
 		g.bytes -= k.quotaBytes(c)
-		if c.Kind == crdt.KindCounter && k.lifetimes.visible(c) {
-			counters[c.Key] = struct{}{}
-		}
+		noteOverhead(c)
 	}
-	for key := range counters {
-		g.bytes += crdt.RepairOverhead(k.index, key) - d.RepairOverhead(key)
+	for key, before := range repaired {
+		after, _ := d.RepairOverhead(key)
+		g.bytes += before - after
 	}
 	g.keys = int64(len(fresh))
 	return g

@@ -50,9 +50,9 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	var dot crdt.Dot
 	merged := op.IsMerged(ctx)
 	condition, conditional := op.ConditionOf(ctx)
-	var restoredAt crdt.HLC
+	var before crdt.HLC
 	if condition.Combine != nil {
-		restoredAt = k.restoredAt(condition.Combine, now)
+		before = restoredBefore(k.env, k.name, condition.Combine)
 	}
 	err = k.writeBatch(ctx, now, len(changes), concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		for i := range changes {
@@ -71,7 +71,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 			for c := range prefetched(k, changes, func(c *client.Change) string { return c.Key }) {
 				var err error
 				if c.Verb == client.VerbLogAppend && condition.Combine != nil {
-					err = d.LogRestore(c.Key, c.Value, restoredAt)
+					err = d.LogRestore(c.Key, c.Value, before)
 				} else {
 					err = k.change(d, c, now, hideSiblings)
 				}

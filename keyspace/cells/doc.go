@@ -14,6 +14,7 @@
 //	dots.go       dot to ref
 //	cell_tree.go  B-trees for keys with many cells: sets, maps and counters
 //	shown.go      the cells of such a key that are not hidden, and their number
+//	overhead.go   the bytes of repaired counters that do not count toward a size limit
 //	prefetch.go   cache prefetching for batches
 //
 // General-purpose maps would need a fifth of the code. The custom structures exist to

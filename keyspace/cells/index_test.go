@@ -58,7 +58,11 @@ func TestIndexEqualsMapCells(t *testing.T) {
 				live = append(live, c)
 			}
 			x.Warm(2*warmBatch+3, func(i int) string { return string(rune('a' + i%5)) })
-			bytes := -crdt.RepairOverhead(model, "a") - crdt.RepairOverhead(model, "b") - crdt.RepairOverhead(model, "c")
+			bytes := int64(0)
+			for _, key := range []string{"a", "b", "c"} {
+				overhead, _ := crdt.RepairOverhead(model, key, func(*crdt.Cell) bool { return true })
+				bytes -= overhead
+			}
 			for c := range model.All() {
 				bytes += Bytes(c)
 				if x.ByDot(c.Dot) != c {

@@ -62,7 +62,8 @@ func (x *Index) indexBlock(b *cellblock.Block, first ref) (repeated []ref) {
 		}
 		x.newest.insertReserved(c.Key, r)
 		x.dots.add(c.Dot, r)
-		bytes += Bytes(&c) - x.overhead(&c)
+		bytes += Bytes(&c)
+		x.updateOverhead(&c)
 	}
 	x.len.Add(int64(slabCells - len(repeated)))
 	x.bytes.Add(bytes)

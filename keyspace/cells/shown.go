@@ -25,6 +25,7 @@ func (x *Index) shows(c *crdt.Cell) bool {
 
 // Refresh records that c has become hidden or visible. It ignores a cell that is not live.
 func (x *Index) Refresh(c *crdt.Cell) {
+	x.updateOverhead(c)
 	if w := x.tree(c.Key); w != nil && x.Has(c.Dot) {
 		w.setShown(c, x.shows(c))
 	}

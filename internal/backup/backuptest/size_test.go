@@ -1,6 +1,7 @@
 package backuptest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -69,13 +70,36 @@ func TestRestoreDoesNotGrowKeyspace(t *testing.T) {
 					m.Start()
 				}
 				for i, step := range []func(){func() {}, restart, write, restart} {
-					if step(); sizeOf(t, m) != want {
+					step()
+					if sizeOf(t, m) != want {
 						t.Fatalf("step %d: got %d bytes, want %d", i, sizeOf(t, m), want)
 					}
 				}
 			})
 		})
 	}
+}
+
+func TestExpiredRestoredCountersFreeTheirQuotaOnce(t *testing.T) {
+	runDisaster(t, func(t *testing.T, d *disaster) {
+		const ttl, limit = 10 * time.Minute, 1000
+		expires := time.Now().Add(ttl)
+		for i := range 100 {
+			key := fmt.Sprint("counter", i)
+			update(t, d.lost, add(client.VerbCounterAdd, key, 1), client.Change{Verb: client.VerbExpire, Key: key, TTL: ttl})
+		}
+		s, m := save(t, d.lost), d.rebuild()
+		d.restore(s, m, "")
+		limitSize(t, m, limit)
+		nodetest.Settle(time.Until(expires) + 10*time.Second) // the cells are hidden, but not yet collected
+		ks := client.NewKeyspace(m.Node.API(), "ks")
+		if _, err := ks.Put(t.Context(), "k", make([]byte, limit), nil); !errors.Is(err, client.ErrFull) {
+			t.Errorf("one byte over the limit: got %v, want ErrFull", err)
+		}
+		if _, err := ks.Put(t.Context(), "k", make([]byte, limit-1), nil); err != nil {
+			t.Errorf("at the limit: %v", err)
+		}
+	})
 }
 
 func TestRestoreWarnsOfFullKeyspace(t *testing.T) {

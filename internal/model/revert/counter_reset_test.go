@@ -206,7 +206,8 @@ func TestRepairKeepsLaterAddsOfBusyWriter(t *testing.T) {
 		arrived := rapid.IntRange(1, len(ops)).Draw(t, "arrived")
 		for i, op := range ops[:arrived] {
 			r.Apply(op)
-			if seen = max(seen, op.Dot.Seq); i == arrived-1 || rapid.Bool().Draw(t, "ends step") {
+			seen = max(seen, op.Dot.Seq)
+			if i == arrived-1 || rapid.Bool().Draw(t, "ends step") {
 				r.record(Unselected)
 			}
 		}
