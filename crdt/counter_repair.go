@@ -45,8 +45,8 @@ func RepairOverhead(cells Cells, key string, visible func(*Cell) bool) (bytes in
 	return d.RepairOverhead(key)
 }
 
-// RepairOverhead returns the size of the visible baseline and repair cells of a counter, if it has any of the latter.
-// If the counter has no other cells, one total is left out, so that it takes as much quota as a counter with one writer.
+// RepairOverhead reports whether a counter has visible repair cells, and if so, returns their size and that of the baseline.
+// If the counter has no other cells, the size omits one total, so that the counter takes as much quota as one with a single writer.
 // It is not covered by the compatibility promise.
 func (d *Draft) RepairOverhead(key string) (bytes int64, repaired bool) {
 	hidden := func(c *Cell) bool { return !d.isNew(c) && !d.visible(c) }

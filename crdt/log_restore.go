@@ -2,7 +2,6 @@ package crdt
 
 import (
 	"cmp"
-	"encoding/binary"
 	"iter"
 	"slices"
 )
@@ -10,8 +9,8 @@ import (
 const (
 	// restoredSeq is set in the seq of a restored entry's sort key.
 	restoredSeq = 1 << 63
-	// restoreGap is how many logical ticks a restore leaves free before the appended entries. Each writer that
-	// continues the restore takes one.
+	// restoreGap is how many logical ticks a restore leaves free before the appended entries. Each change
+	// of the restore's writer uses one.
 	restoreGap = 1 << 12
 )
 
@@ -49,7 +48,8 @@ func (d *Draft) restoredTime(key string, before HLC) HLC {
 			other = max(other, k.at)
 		}
 	}
-	if other > own { // concurrent restores usually tie, and then do not interleave
+	// Continue after another writer's entries. On a tie, keep this writer's timestamp, so that concurrent restores do not interleave.
+	if other > own {
 		return other + 1
 	}
 	return cmp.Or(own, max(first, restoreGap+1)-restoreGap)
@@ -60,57 +60,57 @@ func IsRestoredEntry(c *Cell) bool {
 	return c.Kind == KindLog && sortKeyOf(c.Path).seq >= restoredSeq
 }
 
-// isInserted is like [IsRestoredEntry], but false for a copy of the entry, such as an undo writes.
-func isInserted(c *Cell) bool {
+// IsInsertedEntry reports whether a restore has written c with a sort key from before the write. It is false for a
+// copy of such an entry, as an undo writes. It is not covered by the compatibility promise.
+func IsInsertedEntry(c *Cell) bool {
+	if c.Kind != KindLog {
+		return false
+	}
 	k := sortKeyOf(c.Path)
-	return c.Kind == KindLog && k == restoredSortKey(k.at, c.Dot)
+	return k == restoredSortKey(k.at, c.Dot) && k.at < c.HLC
 }
 
 // A LogCursor is the position of a reader in a log. A restore inserts entries before those that the reader may have
-// passed, so the cursor also records up to which write the reader has seen the restored entries.
+// passed, so the cursor follows the inserted entries separately, in the order of their writes.
 // It is not covered by the compatibility promise.
 type LogCursor struct {
-	Path     string // of the furthest entry that the reader has passed
-	restored string // the greatest writeOrder of the restored entries that the reader has passed, if known
+	Path     string  // of the furthest entry that the reader has passed
+	inserted sortKey // the timestamp and dot of the newest inserted entry that the reader has passed, or zero
 }
 
 // ParseLogCursor is the inverse of [LogCursor.String]. It accepts any text, and is not covered by the compatibility promise.
 func ParseLogCursor(text string) LogCursor {
-	n := min(len(text), entryPathLen)
-	return LogCursor{text[:n], text[n:]}
+	if len(text) != 2*entryPathLen {
+		return LogCursor{Path: text}
+	}
+	return LogCursor{text[:entryPathLen], sortKeyOf(text[entryPathLen:])}
 }
 
-// String returns the cursor's path, with a suffix if the path alone would make the reader repeat a restored entry.
+// String returns the cursor's path, with a suffix if the reader has passed an inserted entry.
 // Version 0.5 compares the whole text with paths, and so continues after Path.
 func (l LogCursor) String() string {
-	if l.restored != "" && l.restored > l.appendOrder() {
-		return l.Path + l.restored
+	if l.inserted == (sortKey{}) {
+		return l.Path
 	}
-	return l.Path
+	return l.Path + l.inserted.path()
 }
 
 // Pass advances the cursor over the entry c.
 func (l *LogCursor) Pass(c *Cell) {
 	l.Path = max(l.Path, c.Path)
-	if isInserted(c) {
-		l.restored = max(l.restored, writeOrder(c.HLC, c.Path))
+	if IsInsertedEntry(c) && l.precedes(c) {
+		l.inserted = sortKey{c.HLC, c.Dot.Inc, c.Dot.Seq}
 	}
 }
 
-// Missed returns the restored entries that were written after the cursor had advanced beyond their paths,
-// oldest write first. It reads the log's cells only as far back as the last write that the cursor has seen.
+// Missed returns the entries that were inserted after the cursor had advanced beyond their paths, oldest write
+// first. It reads the log's cells only as far back as the newest inserted entry that the reader has passed.
 func (l LogCursor) Missed(newestFirst iter.Seq[*Cell]) (missed []*Cell) {
-	if len(l.Path) != entryPathLen {
-		return nil
-	}
-	seen := max(l.restored, l.appendOrder())
-	v := varintReader{[]byte(seen)}
-	seenAt := HLC(v.fixed())
 	for c := range newestFirst {
-		if c.HLC < seenAt && !c.Annotation() {
+		if !l.precedes(c) {
 			break
 		}
-		if c.Path <= l.Path && isInserted(c) && (c.HLC > seenAt || c.Path > seen[min(len(seen), 8):]) {
+		if c.Path <= l.Path && IsInsertedEntry(c) {
 			missed = append(missed, c)
 		}
 	}
@@ -118,10 +118,7 @@ func (l LogCursor) Missed(newestFirst iter.Seq[*Cell]) (missed []*Cell) {
 	return missed
 }
 
-// appendOrder returns the writeOrder that the entry at Path has if it was appended.
-func (l LogCursor) appendOrder() string { return writeOrder(sortKeyOf(l.Path).at, l.Path) }
-
-// writeOrder returns a text that sorts entries by the time of their writes.
-func writeOrder(at HLC, path string) string {
-	return string(binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(at))) + path
+// precedes reports whether c is newer than every inserted entry that the reader has passed.
+func (l LogCursor) precedes(c *Cell) bool {
+	return c.Compare(&Cell{HLC: l.inserted.at, Dot: Dot{l.inserted.inc, l.inserted.seq}}) > 0
 }

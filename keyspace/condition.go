@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
-	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
@@ -20,14 +19,8 @@ var combinable = map[client.Verb]crdt.Kind{
 }
 
 // restoredBefore returns the timestamp that restored log entries must precede, so that a full log does not evict the
-// later appends that have not arrived yet. It returns zero, for the end of the log, while an older member would hide
-// such entries from readers. It must be called without the keyspace's lock.
-func restoredBefore(env *Env, keyspace string, c *undo.Combine) crdt.HLC {
-	if env.Level != nil && env.Level(keyspace) < protocol.LogCursors {
-		return 0
-	}
-	return crdt.HLCAt(max(c.SavedMs, 0) + 1)
-}
+// later appends that have not arrived yet.
+func restoredBefore(c *undo.Combine) crdt.HLC { return crdt.HLCAt(max(c.SavedMs, 0) + 1) }
 
 // A conditionFilter applies the condition of one update. Its caller must hold k.mu.
 type conditionFilter struct {

@@ -23,6 +23,7 @@
 //	history.go, status.go              diagnostics
 //	undo.go                            the history on disk
 //	settings.go, rate_limit.go         limits and other per-keyspace settings
+//	level.go                           the features that all members support
 //	schema.go                          JSON Schema validation
 //
 // Replication and background work:

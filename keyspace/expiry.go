@@ -11,20 +11,9 @@ import (
 	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
-const (
-	// AnnotationLevel is the protocol level from which members understand expiry cells,
-	// increments and crdt.FlagHidesOlder.
-	AnnotationLevel = protocol.Annotations
-	// levelTTL is how long a keyspace caches the result of Env.Level, which scans all
-	// members.
-	levelTTL = 100 * time.Millisecond
-)
-
-// A levelCheck is a cached result of Env.Level.
-type levelCheck struct {
-	at    time.Time
-	level int
-}
+// AnnotationLevel is the protocol level from which members understand expiry cells,
+// increments and crdt.FlagHidesOlder.
+const AnnotationLevel = protocol.Annotations
 
 // Annotated reports whether the replica has held an expiry cell or an increment since it
 // was opened. Members that run version 0.2 or earlier cannot replicate such a keyspace.
@@ -35,15 +24,7 @@ func (k *Keyspace) Annotated() bool { return k.annotated.Load() }
 func (k *Keyspace) canAnnotate(now time.Time) bool {
 	// A replica that holds annotations need not ask. That matters after a restart, while
 	// the node has not heard from all members and so cannot tell their level.
-	if k.env.Level == nil || k.annotated.Load() {
-		return true
-	}
-	last := k.lastLevel.Load()
-	if last == nil || now.Sub(last.at).Abs() >= levelTTL {
-		last = &levelCheck{now, k.env.Level(k.name)}
-		k.lastLevel.Store(last)
-	}
-	return last.level >= AnnotationLevel
+	return k.annotated.Load() || k.level.atLeast(AnnotationLevel, now)
 }
 
 // annotates reports whether a change writes an annotation.

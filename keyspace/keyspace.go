@@ -137,8 +137,8 @@ type Keyspace struct {
 	rules  atomic.Pointer[rules] // nil until SetSettings is called; stored with mu held
 
 	resolutions *resolutions
-	annotated   atomic.Bool                // the replica has or had an annotation; see canAnnotate
-	lastLevel   atomic.Pointer[levelCheck] // nil until canAnnotate has called Env.Level
+	annotated   atomic.Bool // the replica has or had an annotation; see canAnnotate
+	level       levelCache
 
 	openedEmpty  bool // the keyspace was empty when it was opened
 	partlyFilled bool // the keyspace was opened from an interrupted initial sync
@@ -221,6 +221,7 @@ func open(id string, origin crdt.Inc, env *Env, st storage.KeyspaceState, now ti
 			env.Owners.Set(inc, Owner{Name: env.Owners.Name(inc), State: crdt.OwnerClosed})
 		}
 	}
+	k.level.env, k.level.keyspace = env, name
 	k.openedEmpty = st.Len() == 0
 	nowMs := now.UnixMilli()
 	k.nowMs, k.lastExpiryMs, k.opened = nowMs, nowMs, now

@@ -24,8 +24,15 @@ func (k *Keyspace) countEntries(key string, nowMs int64) (entries, excess int) {
 // setsCapacity reports whether a cell of a log holds its capacity, and not an entry.
 func setsCapacity(c *crdt.Cell) bool { return len(c.Path) == 1 }
 
-// entries appends at most limit entries of the log at key that follow the cursor.
-func (k *Keyspace) entries(page []*crdt.Cell, key string, cursor crdt.LogCursor, limit int, nowMs int64) []*crdt.Cell {
+// A logReader is the position of one call of Elements in a log.
+type logReader struct {
+	crdt.LogCursor
+	// findsMissed is false while a member runs version 0.5, whose positions lack the suffix and would repeat inserted entries.
+	findsMissed bool
+}
+
+// entries appends at most limit entries of the log at key that the reader has not passed.
+func (k *Keyspace) entries(page []*crdt.Cell, key string, reader logReader, limit int, nowMs int64) []*crdt.Cell {
 	_, excess := k.countEntries(key, nowMs)
 	evicted := "" // the path of the last entry that exceeds the capacity
 	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
@@ -36,12 +43,13 @@ func (k *Keyspace) entries(page []*crdt.Cell, key string, cursor crdt.LogCursor,
 			evicted, excess = c.Path, excess-1
 		}
 	}
-	for _, c := range cursor.Missed(func(yield func(*crdt.Cell) bool) { k.index.DescendShown(key, yield) }) {
-		if len(page) < limit && c.Path > evicted && k.visibleIn(k.resolutions.get(key), c, nowMs) {
-			page = append(page, c)
-		}
+	if reader.findsMissed {
+		missed := slices.DeleteFunc(k.index.Missed(key, reader.LogCursor), func(c *crdt.Cell) bool {
+			return c.Path <= evicted || !k.visibleIn(k.resolutions.get(key), c, nowMs)
+		})
+		page = append(page, missed[:min(len(missed), limit)]...)
 	}
-	after := max(cursor.Path, evicted)
+	after := max(reader.Path, evicted)
 	for c := range k.visibleFrom(key, after+"\x00", crdt.KindLog, nowMs) {
 		if len(page) == limit {
 			break

@@ -181,3 +181,31 @@ func TestLogReaderFindsRestoredEntriesBehindOlderAppend(t *testing.T) {
 		wantEntries(t, a, position, "1 2")
 	})
 }
+
+func TestLogReaderFindsRestoredEntriesThatArriveLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b, exchange := linkedPair(t, testEnv(), peerEnv())
+		saved := time.Now()
+		restoreEntries(t, a, saved, "1", "2")
+		replicate(a, b, exchange)
+		restoreEntries(t, a, saved, strings.Fields("3 4 5 6 7 8 9 10 11 12")...)
+		writeEntries(t, t.Context(), b, "new")
+		position := wantEntries(t, b, "", "1 2 new")
+		replicate(a, b, exchange)
+		wantEntries(t, b, position, "3 4 5 6 7 8 9 10 11 12")
+	})
+}
+
+// An old node that joins after the restore returns the entry's path as the position.
+func TestPositionFromOldMemberRepeatsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		env, level := testEnv(), protocol.LogCursors
+		env.Level = func(string) int { return level }
+		k := openEmpty(env)
+		restoreEntries(t, k, time.Now(), "1", "2")
+		position := client.Position(k.index.Top("log").Path)
+		level--
+		writeEntries(t, t.Context(), k, "new")
+		wantEntries(t, k, position, "new")
+	})
+}

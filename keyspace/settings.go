@@ -204,10 +204,10 @@ func (k *Keyspace) growthOfBatch(d *crdt.Draft) (g growth) {
 	if k.rules.Load() == nil {
 		return growth{}
 	}
-	fresh, repaired := make(map[string]struct{}), make(map[string]int64) // the latter holds the overhead before the batch
+	fresh, overheadBefore := make(map[string]struct{}), make(map[string]int64)
 	noteOverhead := func(c *crdt.Cell) {
 		if bytes, ok := k.index.Overhead(c.Key); ok || crdt.IsBookkeeping(c) {
-			repaired[c.Key] = bytes
+			overheadBefore[c.Key] = bytes
 		}
 	}
 	for c := range d.Added() {
@@ -223,7 +223,7 @@ func (k *Keyspace) growthOfBatch(d *crdt.Draft) (g growth) {
 		g.bytes -= k.quotaBytes(c)
 		noteOverhead(c)
 	}
-	for key, before := range repaired {
+	for key, before := range overheadBefore {
 		after, _ := d.RepairOverhead(key)
 		g.bytes += before - after
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // Update implements client.Keyspace.
@@ -50,9 +51,9 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	var dot crdt.Dot
 	merged := op.IsMerged(ctx)
 	condition, conditional := op.ConditionOf(ctx)
-	var before crdt.HLC
-	if condition.Combine != nil {
-		before = restoredBefore(k.env, k.name, condition.Combine)
+	var before crdt.HLC // zero while an older member would hide inserted log entries from readers
+	if condition.Combine != nil && k.level.atLeast(protocol.LogCursors, now) {
+		before = restoredBefore(condition.Combine)
 	}
 	err = k.writeBatch(ctx, now, len(changes), concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		for i := range changes {
