@@ -9,8 +9,8 @@ import (
 const (
 	// restoredSeq is set in the seq of a restored entry's sort key.
 	restoredSeq = 1 << 63
-	// restoreGap is how many logical ticks a restore leaves free before the appended entries. Each change
-	// of the restore's writer uses one.
+	// restoreGap is how many logical ticks a restore leaves free before the appended entries. It uses
+	// one each time that it continues at another writer.
 	restoreGap = 1 << 12
 )
 
@@ -71,43 +71,47 @@ func IsInsertedEntry(c *Cell) bool {
 }
 
 // A LogCursor is the position of a reader in a log. A restore inserts entries before those that the reader may have
-// passed, so the cursor follows the inserted entries separately, in the order of their writes.
+// passed, so the cursor also records the newest write that the reader has passed.
 // It is not covered by the compatibility promise.
 type LogCursor struct {
-	Path     string  // of the furthest entry that the reader has passed
-	inserted sortKey // the timestamp and dot of the newest inserted entry that the reader has passed, or zero
+	Path   string  // of the furthest entry that the reader has passed
+	newest sortKey // the sort key that the newest write would have if it were an append
 }
 
 // ParseLogCursor is the inverse of [LogCursor.String]. It accepts any text, and is not covered by the compatibility promise.
 func ParseLogCursor(text string) LogCursor {
 	if len(text) != 2*entryPathLen {
-		return LogCursor{Path: text}
+		return LogCursor{text, sortKeyOf(text)}
 	}
 	return LogCursor{text[:entryPathLen], sortKeyOf(text[entryPathLen:])}
 }
 
-// String returns the cursor's path, with a suffix if the reader has passed an inserted entry.
+// String returns the cursor's path, with a suffix if the reader has passed a newer write than the path implies.
 // Version 0.5 compares the whole text with paths, and so continues after Path.
 func (l LogCursor) String() string {
-	if l.inserted == (sortKey{}) {
+	if l.newest == sortKeyOf(l.Path) {
 		return l.Path
 	}
-	return l.Path + l.inserted.path()
+	return l.Path + l.newest.path()
 }
 
 // Pass advances the cursor over the entry c.
 func (l *LogCursor) Pass(c *Cell) {
-	l.Path = max(l.Path, c.Path)
-	if IsInsertedEntry(c) && l.precedes(c) {
-		l.inserted = sortKey{c.HLC, c.Dot.Inc, c.Dot.Seq}
+	written := sortKeyOf(c.Path)
+	if IsInsertedEntry(c) {
+		written = writeOrder(c)
 	}
+	if written.follows(l.newest) {
+		l.newest = written
+	}
+	l.Path = max(l.Path, c.Path)
 }
 
 // Missed returns the entries that were inserted after the cursor had advanced beyond their paths, oldest write
-// first. It reads the log's cells only as far back as the newest inserted entry that the reader has passed.
+// first. It reads the log's cells only as far back as the newest write that the reader has passed.
 func (l LogCursor) Missed(newestFirst iter.Seq[*Cell]) (missed []*Cell) {
 	for c := range newestFirst {
-		if !l.precedes(c) {
+		if !c.Annotation() && !writeOrder(c).follows(l.newest) {
 			break
 		}
 		if c.Path <= l.Path && IsInsertedEntry(c) {
@@ -118,7 +122,9 @@ func (l LogCursor) Missed(newestFirst iter.Seq[*Cell]) (missed []*Cell) {
 	return missed
 }
 
-// precedes reports whether c is newer than every inserted entry that the reader has passed.
-func (l LogCursor) precedes(c *Cell) bool {
-	return c.Compare(&Cell{HLC: l.inserted.at, Dot: Dot{l.inserted.inc, l.inserted.seq}}) > 0
+// writeOrder returns the sort key that c would have if it were an appended entry.
+func writeOrder(c *Cell) sortKey { return sortKey{c.HLC, c.Dot.Inc, c.Dot.Seq} }
+
+func (k sortKey) follows(other sortKey) bool {
+	return cmp.Or(cmp.Compare(k.at, other.at), cmp.Compare(k.inc, other.inc), cmp.Compare(k.seq, other.seq)) > 0
 }

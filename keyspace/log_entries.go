@@ -27,7 +27,8 @@ func setsCapacity(c *crdt.Cell) bool { return len(c.Path) == 1 }
 // A logReader is the position of one call of Elements in a log.
 type logReader struct {
 	crdt.LogCursor
-	// findsMissed is false while a member runs version 0.5, whose positions lack the suffix and would repeat inserted entries.
+	// findsMissed is false at the start of the log, and while a member may run version 0.5, whose positions
+	// lack the suffix and would repeat inserted entries.
 	findsMissed bool
 }
 

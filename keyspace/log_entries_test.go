@@ -182,22 +182,27 @@ func TestLogReaderFindsRestoredEntriesBehindOlderAppend(t *testing.T) {
 	})
 }
 
-func TestLogReaderFindsRestoredEntriesThatArriveLate(t *testing.T) {
+// Programs may recognize the entries that they have already read by their positions.
+func TestPositionsSurviveEvictionOfRestoredEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, exchange := linkedPair(t, testEnv(), peerEnv())
-		saved := time.Now()
-		restoreEntries(t, a, saved, "1", "2")
-		replicate(a, b, exchange)
-		restoreEntries(t, a, saved, strings.Fields("3 4 5 6 7 8 9 10 11 12")...)
-		writeEntries(t, t.Context(), b, "new")
-		position := wantEntries(t, b, "", "1 2 new")
-		replicate(a, b, exchange)
-		wantEntries(t, b, position, "3 4 5 6 7 8 9 10 11 12")
+		k := openEmpty(testEnv())
+		update(t, k, client.Change{Verb: client.VerbLogCap, Key: "log", N: 3})
+		positions := make(map[string]client.Position)
+		restoreEntries(t, k, time.Now(), "1", "2")
+		for _, entry := range []string{"a", "b", "c"} {
+			writeEntries(t, t.Context(), k, entry)
+			for e, err := range k.Elements(t.Context(), "log", nil) {
+				if earlier, ok := positions[string(e.Value)]; err != nil || ok && e.Position != earlier {
+					t.Fatalf("entry %s: got %v, %v, want %v", e.Value, e.Position, err, earlier)
+				}
+				positions[string(e.Value)] = e.Position
+			}
+		}
 	})
 }
 
 // An old node that joins after the restore returns the entry's path as the position.
-func TestPositionFromOldMemberRepeatsNothing(t *testing.T) {
+func TestReadBesideOldMemberFollowsPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		env, level := testEnv(), protocol.LogCursors
 		env.Level = func(string) int { return level }
