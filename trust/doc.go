@@ -21,7 +21,7 @@
 //     configurations are in tls.go.
 //
 // The package does no I/O, starts no goroutines, and takes the time as an argument.
-// Randomness always comes from the system: since Go 1.26, the standard library's key
+// Randomness always comes from the system: the standard library's key
 // generation and signing ignore a caller's source, and accepting one would only add
 // risk. A Store needs external locking, Packets is safe for concurrent use, and the
 // other types are not modified after creation.

@@ -28,7 +28,7 @@ jobs:
           cache-dependency-path: "**/go.sum"
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2 # installs the linters in .ci/tools
         with:
           init-shell: none

@@ -1,3 +1,3 @@
 module github.com/meshkv/meshkv/bench/peer
 
-go 1.26.0
+go 1.27.0

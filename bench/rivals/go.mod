@@ -1,6 +1,6 @@
 module github.com/meshkv/meshkv/bench/rivals
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/meshkv/meshkv/bench/peer => ../peer
 
@@ -9,7 +9,7 @@ require (
 	github.com/docker/docker v28.5.2+incompatible
 	github.com/hashicorp/serf v0.11.0
 	github.com/meshkv/meshkv/bench/peer v0.0.0-00010101000000-000000000000
-	github.com/sirupsen/logrus v1.10.2
+	github.com/sirupsen/logrus v1.10.3
 )
 
 require (

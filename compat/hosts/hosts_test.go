@@ -22,8 +22,8 @@ var hosts = []struct {
 	replaces []string
 	tags     string
 }{
-	{name: "etcd36", requires: []string{"go.etcd.io/etcd/client/v3 v3.6.5", "go.etcd.io/etcd/api/v3 v3.6.5"}},
-	{name: "etcd37", requires: []string{"go.etcd.io/etcd/client/v3 v3.7.4"}},
+	{name: "etcd36", requires: []string{"go.etcd.io/etcd/client/v3 v3.6.5", "go.etcd.io/etcd/api/v3 v3.6.18"}},
+	{name: "etcd37", requires: []string{"go.etcd.io/etcd/client/v3 v3.7.5"}},
 	{name: "consul", requires: []string{"github.com/hashicorp/consul/api v1.34.5"}},
 	{name: "clientgo", requires: []string{"k8s.io/client-go v0.36.1"}},
 	{name: "alertmanager", requires: []string{"github.com/prometheus/alertmanager v0.35.1"}},
@@ -47,7 +47,7 @@ func TestHostPrograms(t *testing.T) {
 	for _, h := range hosts {
 		t.Run(h.name, func(t *testing.T) {
 			dir := t.TempDir()
-			mod := []string{"module example.com/host", "go 1.26.0", "require github.com/meshkv/meshkv v0.0.0", "replace github.com/meshkv/meshkv => " + root}
+			mod := []string{"module example.com/host", "go 1.27.0", "require github.com/meshkv/meshkv v0.0.0", "replace github.com/meshkv/meshkv => " + root}
 			for _, r := range h.requires {
 				mod = append(mod, "require "+r)
 			}

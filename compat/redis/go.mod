@@ -1,12 +1,12 @@
 module github.com/meshkv/meshkv/compat/redis
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/bsm/redislock v0.10.0
 	github.com/go-redis/redis_rate/v10 v10.0.1
 	github.com/go-redsync/redsync/v4 v4.18.1
-	github.com/kvtools/redis v1.2.1
+	github.com/kvtools/redis v1.3.1
 	github.com/kvtools/valkeyrie v1.0.0
 	github.com/meshkv/meshkv v0.0.0
 	github.com/redis/go-redis/v9 v9.24.1
@@ -20,7 +20,7 @@ require (
 	github.com/stretchr/testify v1.12.1 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
-	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )
 
 replace github.com/meshkv/meshkv => ../..
