@@ -450,12 +450,10 @@ func (c *Client) upgrade(nc net.Conn, addr string) (*conn, error) {
 // netCause strips the operation name and address from an error of package net, because
 // the wrapping error already includes them.
 func netCause(err error) error {
-	var op *net.OpError
-	if errors.As(err, &op) {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = op.Err
 	}
-	var call *os.SyscallError
-	if errors.As(err, &call) {
+	if call, ok := errors.AsType[*os.SyscallError](err); ok {
 		err = call.Err
 	}
 	return err

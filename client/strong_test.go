@@ -284,8 +284,7 @@ func TestHungCallsLoseSession(t *testing.T) {
 				s, p := open(t, ks)
 				session := must(s.NewSession(t.Context(), &client.SessionOptions{TTL: ttl}))(t, "NewSession")
 				held := must(s.Lock(t.Context(), "l", &client.LockOptions{Session: session}))(t, "Lock")
-				time.Sleep(10 * ttl)
-				synctest.Wait()
+				synctest.Sleep(10 * ttl)
 				if isClosed(held.Lost()) {
 					t.Fatal("a session that is kept alive was lost")
 				}

@@ -350,8 +350,7 @@ func ignoreType(err error) error {
 }
 
 func ignoreQuotaError(err error) error {
-	var quotaErr *RightsError
-	if errors.As(err, &quotaErr) {
+	if _, ok := errors.AsType[*RightsError](err); ok {
 		return nil
 	}
 	return err

@@ -3,6 +3,7 @@ package gossip
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -440,9 +441,7 @@ func TestMirrorSnapshotLoad(t *testing.T) {
 		ops = append(ops, w.delete(start, fmt.Sprintf("old%d", i)))
 	}
 	seq, live := w.seq, map[string]uint64{}
-	for key, s := range w.live {
-		live[key] = s
-	}
+	maps.Copy(live, w.live)
 	late := ops[4500] // a put that the snapshot has already deleted
 	newer := []*crdt.Op{w.put(start, "new"), w.put(start, "old4999")}
 	turn := 0

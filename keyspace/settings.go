@@ -115,8 +115,7 @@ func (*refusedError) BySettings() {}
 // failedWrite converts the error of a change that was not applied to its client-facing
 // form.
 func failedWrite(err error) error {
-	var refused *refusedError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*refusedError](err); ok {
 		return refused
 	}
 	return editError(err)

@@ -98,8 +98,7 @@ func (s *bulkStore) thin(n uint64) {
 // pass lets virtual time pass, and then checks the number of compactions so far.
 func (s *bulkStore) pass(d time.Duration, compactions uint64) {
 	s.t.Helper()
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	if got := s.Stats().Compactions; got != compactions {
 		s.t.Fatalf("got %d compactions, want %d", got, compactions)
 	}

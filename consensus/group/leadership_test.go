@@ -51,8 +51,7 @@ func TestLeadership(t *testing.T) {
 			c.waitConverged("g")
 		}
 		leader := c.put("g", "a=3")
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		mu.Lock()
 		if len(led) < rounds {
 			t.Errorf("got %d leaderships after %d changes", len(led), rounds)

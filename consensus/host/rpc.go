@@ -252,8 +252,7 @@ func ask[T any](ctx context.Context, h *Host, node string, kind calls.Kind, body
 		}
 	} else {
 		reply, err = h.client.Call(ctx, node, hostGroup, kind, b)
-		var ref *calls.Refusal
-		if errors.As(err, &ref) {
+		if ref, ok := errors.AsType[*calls.Refusal](err); ok {
 			return answer, fromRefusal(ref)
 		}
 		if err != nil {

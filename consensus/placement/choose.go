@@ -2,6 +2,7 @@ package placement
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -38,9 +39,7 @@ func choose(keyspace string, servers []Server, n int, zones map[string]int, avoi
 	}
 	coldsort.SortFunc(ranked, candidate.compare)
 	taken := make(map[string]int, len(zones)+n)
-	for zone, count := range zones {
-		taken[zone] = count
-	}
+	maps.Copy(taken, zones)
 	chosen := make([]Server, 0, min(n, len(ranked)))
 	for len(chosen) < n && len(ranked) > 0 {
 		best := 0

@@ -36,10 +36,8 @@ func (s Server) Replica() Replica {
 
 // NodeOf returns the server name in a replica ID.
 func NodeOf(id string) string {
-	if i := strings.LastIndexByte(id, '/'); i >= 0 {
-		return id[:i]
-	}
-	return id
+	server, _, _ := strings.CutLast(id, "/")
+	return server
 }
 
 // A Replica is a member of a Raft group, as recorded in the placement table.

@@ -81,8 +81,7 @@ func TestMarkerIsForgotten(t *testing.T) {
 		r := &Replica{state: newState(0)}
 		r.ExpectMarker(marker)
 		r.state.Apply(1, appendCommand(nil, marker))
-		time.Sleep(markerTTL)
-		synctest.Wait()
+		synctest.Sleep(markerTTL)
 		if _, _, err := r.Digest(t.Context(), marker); !errors.Is(err, group.ErrNotApplied) {
 			t.Errorf("got %v, want ErrNotApplied", err)
 		}

@@ -240,10 +240,8 @@ func (r *Replica) leader(hint string) (node string, known bool) {
 // nodeOf returns the node name in a replica's address, which is the part before the
 // last slash.
 func nodeOf(addr string) string {
-	if i := strings.LastIndexByte(addr, '/'); i >= 0 {
-		return addr[:i]
-	}
-	return addr
+	node, _, _ := strings.CutLast(addr, "/")
+	return node
 }
 
 // attempt submits an encoded command to the leader once. body is its decoded body, or nil.

@@ -178,8 +178,7 @@ func (m *Mesh) dial(ctx context.Context, addr, name string, viaSeed bool) (*Link
 		conn.Close()
 	}
 	m.count.inc(&m.count.DialFailures)
-	var refused *refusedError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*refusedError](err); ok {
 		if refused.code == refusedTaken {
 			m.reportNameConflict(refused.text, 0)
 		}

@@ -126,8 +126,7 @@ func TestSeedsAreRemembered(t *testing.T) {
 		a := c.start("a", 11, keep, seed.Addr())
 		waitFullMesh(waitTimeout, seed, a)
 		// The file is written shortly after startup, and then every knownFileInterval.
-		time.Sleep(2 * knownFileInterval)
-		synctest.Wait()
+		synctest.Sleep(2 * knownFileInterval)
 		k, err := readKnownFile(path + knownExt)
 		a.kill()
 		if err != nil || !slices.Equal(k.seeds, []string{seed.Addr()}) || !slices.Equal(k.members, []formerMember{{name: "seed", addr: seed.Addr()}}) {

@@ -24,11 +24,10 @@ func readSnapshot(path string) ([]formerMember, error) {
 	var known []formerMember
 	for line := range strings.Lines(text) {
 		rest, ok := strings.CutPrefix(strings.TrimSpace(line), "alive: ")
-		i := strings.LastIndexByte(rest, ' ')
-		if !ok || i < 1 {
+		name, addr, found := strings.CutLast(rest, " ")
+		if !ok || !found || name == "" {
 			continue
 		}
-		name, addr := rest[:i], rest[i+1:]
 		if _, err := netip.ParseAddrPort(addr); err != nil || len(name) > maxName {
 			continue
 		}

@@ -86,10 +86,8 @@ func newAliasIndex(instances []client.ServiceInstance) aliasIndex {
 
 // cutNetwork splits NAME.NETWORK. The network is empty if the name has no dot.
 func cutNetwork(name string) (short, network string) {
-	if i := strings.LastIndexByte(name, '.'); i >= 0 {
-		return name[:i], name[i+1:]
-	}
-	return name, ""
+	short, network, _ = strings.CutLast(name, ".")
+	return short, network
 }
 
 // scopesOf returns the scopes in which the name has a meaning, also as NAME.NETWORK.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"sync"
 	"time"
@@ -83,9 +84,7 @@ func (r *Recorder) Counts() map[string]map[Outcome]int {
 	counts := make(map[string]map[Outcome]int, len(r.counts))
 	for name, outcomes := range r.counts {
 		counts[name] = make(map[Outcome]int, len(outcomes))
-		for outcome, n := range outcomes {
-			counts[name][outcome] = n
-		}
+		maps.Copy(counts[name], outcomes)
 	}
 	return counts
 }

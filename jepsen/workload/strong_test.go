@@ -4,6 +4,7 @@ package workload
 
 import (
 	"encoding/json"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -31,9 +32,7 @@ func TestStrongCheckers(t *testing.T) {
 	}
 	with := func(balance int) map[string]int {
 		m := map[string]int{}
-		for k, v := range full {
-			m[k] = v
-		}
+		maps.Copy(m, full)
 		m[bankAccount(0)] = balance
 		return m
 	}

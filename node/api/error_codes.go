@@ -68,8 +68,7 @@ func classify(err error) errorClass {
 
 // writeConcernOf returns the WriteConcernError in err's chain, or nil.
 func writeConcernOf(err error) *client.WriteConcernError {
-	var c *client.WriteConcernError
-	if errors.As(err, &c) {
+	if c, ok := errors.AsType[*client.WriteConcernError](err); ok {
 		return c
 	}
 	return nil

@@ -122,8 +122,7 @@ const goldenLatency = time.Millisecond
 
 // settleGolden waits until the last frames have arrived and were answered.
 func settleGolden() {
-	time.Sleep(4 * goldenLatency)
-	synctest.Wait()
+	synctest.Sleep(4 * goldenLatency)
 }
 
 func speakNative(t *testing.T) string {
@@ -197,8 +196,7 @@ func describe(v any) string {
 		}
 		return fmt.Sprintf("%s %s, before: %s, %q %q %v %v", v.Type, describe(v.Entry), prev, v.Reason, v.Cursor, v.More, v.Mine)
 	case error:
-		var c *client.WriteConcernError
-		if errors.As(v, &c) {
+		if c, ok := errors.AsType[*client.WriteConcernError](v); ok {
 			return fmt.Sprintf("%v (%d of %d)", v, c.Acked, c.Want)
 		}
 		return fmt.Sprintf("%v (no keyspace: %v)", v, errors.Is(v, client.ErrNoKeyspace))

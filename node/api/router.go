@@ -166,8 +166,7 @@ func (e errMethod) Unwrap() error { return client.ErrBadRequest }
 func (s *Server) fail(w http.ResponseWriter, err error) {
 	f := errorClasses[classify(err)]
 	status := f.status
-	var method errMethod
-	if errors.As(err, &method) {
+	if method, ok := errors.AsType[errMethod](err); ok {
 		w.Header().Set("Allow", method.allow)
 		status = http.StatusMethodNotAllowed
 	}

@@ -25,8 +25,7 @@ import (
 func ApplyConfigFile(path string, flags *pflag.FlagSet) (errs []error) {
 	text, err := textfile.ReadFile(path)
 	if err != nil {
-		var perr *fs.PathError
-		if errors.As(err, &perr) {
+		if perr, ok := errors.AsType[*fs.PathError](err); ok {
 			err = perr.Err
 		}
 		return []error{usererr.Usagef("config file %s: %w", path, err)}

@@ -70,8 +70,7 @@ func TestMemoryReleasedAfterStartup(t *testing.T) {
 			}
 			releaseAfterStartup()
 			before := forced()
-			time.Sleep(startupPeriod + time.Second)
-			synctest.Wait()
+			synctest.Sleep(startupPeriod + time.Second)
 			if got := forced() - before; got != c.given {
 				t.Errorf("%d MiB live: memory was released %d times, want %d", c.held>>20, got, c.given)
 			}

@@ -155,8 +155,7 @@ func (a *app) readAccessToken() error {
 		return nil
 	}
 	text, err := textfile.ReadFile(a.tokenFile)
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		err = path.Err
 	}
 	if errors.Is(err, fs.ErrNotExist) && looksLikeSecret(a.tokenFile) {

@@ -164,8 +164,7 @@ func requestJSON(ctx context.Context, web *http.Client, method, target string, v
 	}
 	resp, err := web.Do(r)
 	if err != nil {
-		var failed *url.Error
-		if errors.As(err, &failed) {
+		if failed, ok := errors.AsType[*url.Error](err); ok {
 			err = failed.Err
 		}
 		if ctx.Err() != nil {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"strconv"
 	"strings"
@@ -119,9 +120,7 @@ func (a *agent) do(request string) response {
 	if err != nil {
 		return response{body: err.Error()}
 	}
-	for name, values := range a.header {
-		req.Header[name] = values
-	}
+	maps.Copy(req.Header, a.header)
 	req.Host = a.header.Get("Host")
 	start := time.Now()
 	resp, err := a.client.Do(req)

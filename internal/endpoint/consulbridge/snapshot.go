@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 
 	"github.com/meshkv/meshkv/internal/endpoint/consulbridge/consulclient"
@@ -71,9 +72,7 @@ func (s snapshot) settle(previous, published snapshot) snapshot {
 	}
 	next := snapshot{make(map[string]consulclient.Service), make(map[string]consulclient.Check)}
 	for _, from := range []snapshot{previous, s} {
-		for id, service := range from.services {
-			next.services[id] = service
-		}
+		maps.Copy(next.services, from.services)
 	}
 	for id, c := range published.checks {
 		_, recent := previous.checks[id]
@@ -82,8 +81,6 @@ func (s snapshot) settle(previous, published snapshot) snapshot {
 			next.checks[id] = c
 		}
 	}
-	for id, c := range s.checks {
-		next.checks[id] = c
-	}
+	maps.Copy(next.checks, s.checks)
 	return next
 }

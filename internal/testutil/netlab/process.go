@@ -169,19 +169,11 @@ func procStat(pid int) (start uint64, state byte, err error) {
 func parseStat(stat string) (start uint64, state byte, err error) {
 	// The command name is in parentheses, and may itself contain spaces and
 	// parentheses.
-	_, rest, ok := cutLast(stat, ") ")
+	_, rest, ok := strings.CutLast(stat, ") ")
 	fields := strings.Fields(rest)
 	if !ok || len(fields) < 20 || len(fields[0]) != 1 {
 		return 0, 0, errors.New("unrecognized format of /proc/PID/stat")
 	}
 	start, err = strconv.ParseUint(fields[19], 10, 64)
 	return start, fields[0][0], err
-}
-
-func cutLast(s, sep string) (before, after string, found bool) {
-	i := strings.LastIndex(s, sep)
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+len(sep):], true
 }

@@ -19,8 +19,7 @@ const (
 
 // Settle lets d pass and then waits until all goroutines are blocked.
 func Settle(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // Await advances virtual time in small steps until cond holds, and returns how

@@ -127,8 +127,7 @@ func TestFeeder(t *testing.T) {
 		time.Sleep(feedRetryDelay)
 		at("after a pause", 6, 3)
 
-		time.Sleep(announceInterval)
-		synctest.Wait()
+		synctest.Sleep(announceInterval)
 		p := ks.MirrorPosition()
 		if age := time.Since(p.AsOf); p.Revision != 7 || p.Behind != 0 || age > announceInterval {
 			t.Errorf("announced: %+v, %s old", p, age)
@@ -167,8 +166,7 @@ func TestIdleMirrorStaysCurrent(t *testing.T) {
 		ks, src := openTestMirror(t), newFakeSource(t)
 		go (&feeder{ks, src, slog.New(slog.DiscardHandler), time.Now}).run(t.Context())
 		for range 200 {
-			time.Sleep(100 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(100 * time.Millisecond)
 			if age := time.Since(ks.MirrorPosition().AsOf); age >= time.Second {
 				t.Fatalf("the mirror is %v old, want less than a second", age)
 			}

@@ -25,13 +25,11 @@ func TestRunningNodeRenews(t *testing.T) {
 		defer cancel()
 		go m.renewLoop(ctx)
 		first := m.vault.Identity()
-		time.Sleep(30*day - time.Hour)
-		synctest.Wait()
+		synctest.Sleep(30*day - time.Hour)
 		if m.vault.Identity() != first {
 			t.Error("the certificate was renewed before it was due")
 		}
-		time.Sleep(10 * day)
-		synctest.Wait()
+		synctest.Sleep(10 * day)
 		if now := m.vault.Identity(); now.Due(time.Now()) || now.Expires.Sub(first.Expires) < 30*day || now.Expires.Sub(first.Expires) > 31*day {
 			t.Errorf("after 40 days the certificate expires on %v, the first one on %v", now.Expires, first.Expires)
 		}
