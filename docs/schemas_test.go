@@ -148,10 +148,10 @@ func isStruct(t types.Type) bool {
 
 // fixedSchemas are the schemas of types with an encoding of their own.
 var fixedSchemas = map[string]string{
-	"time.Time":                "type: string, format: date-time",
-	"encoding/json.RawMessage": "",
-	bodyPackage + ".Duration":  "type: string",
-	bodyPackage + ".Session":   "type: string",
+	"time.Time":                    "type: string, format: date-time",
+	"encoding/json/jsontext.Value": "",
+	bodyPackage + ".Duration":      "type: string",
+	bodyPackage + ".Session":       "type: string",
 }
 
 // schemaOf returns the contents of a flow mapping.

@@ -312,6 +312,7 @@ func TestDamagedKey(t *testing.T) {
 		nodetest.Settle(2 * repairInterval)
 		must(t, server.Client(&client.DialOptions{AccessToken: server.token}).RevokeNode(t.Context(), revoked.Name()))
 		awaitPeers(t, a, b)
+		nodetest.Await(t, "the revoked node has stopped", func() bool { return !revoked.Running() })
 
 		old := a.record().WireGuard.Key
 		must(t, os.Remove(path)) // as the error advises

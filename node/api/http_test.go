@@ -499,7 +499,7 @@ func TestHTTPWatchBounds(t *testing.T) {
 			t.Errorf("watches: got %v", got)
 		}
 		first.Body.Close()
-		synctest.Wait()
+		synctest.Sleep(time.Second) // net/http briefly drains a body before it closes the connection
 		if s.watches.Used() != 0 {
 			t.Fatal("the watch of a client that vanished is still there")
 		}
