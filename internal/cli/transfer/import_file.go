@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -383,6 +384,8 @@ func parseExportLine(line []byte, n int) (l exportLine, err error) {
 	switch {
 	case errors.As(err, &wrong) && wrong.Field == "", errors.Is(err, io.ErrUnexpectedEOF):
 		return l, fmt.Errorf(`line %d: expected one object per line, such as {"key":"a","value":"1"}`, n)
+	case errors.As(err, &wrong) && errors.As(err, new(base64.CorruptInputError)):
+		return l, fmt.Errorf("line %d: %q is not valid base64; encode it, or put the text in the field without _b64", n, wrong.Field)
 	case errors.As(err, &wrong):
 		return l, fmt.Errorf("line %d: %q cannot be a %s: %s", n, wrong.Field, wrong.Value, jsonForm(wrong.Field))
 	case err != nil:
@@ -414,12 +417,12 @@ func parseExportLine(line []byte, n int) (l exportLine, err error) {
 
 // jsonForm describes the JSON type that a field requires.
 func jsonForm(field string) string {
-	switch field {
+	switch strings.ToLower(field) {
 	case "flags":
 		return "use an unsigned 64-bit integer"
-	case "n":
+	case "n", "end.keys":
 		return "use an integer"
-	case "path":
+	case "path", "path_b64":
 		return `use an array of strings, such as ["name"]`
 	case "expires":
 		return `use a time such as "2030-01-31T12:00:00Z"`

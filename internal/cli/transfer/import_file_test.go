@@ -54,6 +54,7 @@ func TestImportOfEditedAndForeignFiles(t *testing.T) {
 		{"saved as UTF-16", utf16Of(binary.LittleEndian, strings.ReplaceAll(complete, "\n", "\r\n")), false, all},
 		{"pretty-printed", strings.ReplaceAll(complete, `{"`, "{\n  \""), false, all},
 		{"edited to invalid UTF-8", strings.Replace(complete, `"1"`, "\"\xff\"", 1), true, "line 2: invalid UTF-8"},
+		{"invalid base64", strings.Replace(complete, `"value":"1"`, `"value_b64":"1"`, 1), true, `line 2: "value_b64" is not valid base64`},
 		{"edited to a number", strings.Replace(complete, `"1"`, "1", 1), true, `line 2: "value" cannot be a number`},
 		{"edited to null", strings.Replace(complete, `"1"`, "null", 1), true, `line 2: "value" is null`},
 		{"plain, twice", "{\"key\":\"a\",\"value\":\"1\"}\n{\"key\":\"b\",\"value\":\"1\"}\n{\"key\":\"a\",\"value\":\"2\"}\n", false, `line 3: duplicate key "a", first set in line 1`},

@@ -2,6 +2,7 @@ package consul
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -31,6 +32,9 @@ func explainTypeError(err error) error {
 	wrong, ok := err.(*json.UnmarshalTypeError)
 	if !ok {
 		return err
+	}
+	if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
+		return corrupt
 	}
 	want := "an integer"
 	switch kind := wrong.Type.Kind(); {

@@ -3,6 +3,8 @@ package body
 import (
 	"bytes"
 	"cmp"
+	"encoding"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -130,13 +132,17 @@ func Explain(text []byte, err error) error {
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
 		return errors.New("unexpected end of JSON input")
 	case errors.As(err, &wrong):
-		field := cmp.Or(wrong.Field, "the input")
+		where := cmp.Or(wrong.Field, "the input")
 		for _, p := range jsonPositions(text) {
-			if p.offset <= wrong.Offset && len(p.path) > 0 {
-				field = describe(p.path)
+			if strings.Join(p.path, ".") == wrong.Field {
+				where = line(p.offset) + cmp.Or(describe(p.path), where)
+				break
 			}
 		}
-		return fmt.Errorf("%s%s is a JSON %s but must be %s", line(wrong.Offset), field, wrong.Value, expectedJSON(wrong.Type))
+		if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
+			return fmt.Errorf("%s: %w", where, corrupt)
+		}
+		return fmt.Errorf("%s is a JSON %s but must be %s", where, wrong.Value, expectedJSON(wrong.Type))
 	}
 	return err
 }
@@ -160,6 +166,9 @@ func describe(path []string) string {
 
 // expectedJSON describes the JSON values that can be decoded into type t.
 func expectedJSON(t reflect.Type) string {
+	if reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
+		return "a string"
+	}
 	switch t.Kind() {
 	case reflect.Pointer:
 		return expectedJSON(t.Elem())

@@ -17,6 +17,8 @@ func TestErrorsIncludeLocation(t *testing.T) {
 			"line 3, then operation 2, put.value is a JSON number but must be a string"},
 		{"{\n\"else\":[{\"txn\":{\n\"then\":[\n{\"get\":{\"key\":\"a\"}},\n{\"put\":{\"key\":\"b\"}}]}}]}", "line 5, else operation 1: then operation 2: bad request: the put has no value"},
 		{"{\"compare\":[\n{\"key\":\"a\",\"target\":\"size\"}]}", "line 2, compare 1: bad request: target must be"},
+		{"\n\n\n{\"then\":[{\"put\":{\"key\":\"a\",\n\"value\":1}}]}", "line 5, then operation 1, put.value is a JSON number"},
+		{`{"then":[{"put":{"key":"a","value_b64":"!"}}]}`, "line 1, then operation 1, put.value_b64: illegal base64"},
 		{"{\"then\":{}}", "line 1, then is a JSON object but must be a list"},
 		{"{\"then\":[\n{\"pot\":{}}]}", `line 2, unknown field "pot"`},
 		{"{\"then\":[\n\n}", "line 3, invalid JSON: invalid character '}'"},

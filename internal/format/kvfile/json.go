@@ -4,19 +4,18 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 	"regexp"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/meshkv/meshkv/internal/base/oldmessage"
 )
 
 // A jsonScanner streams JSON values together with their line numbers.
 type jsonScanner struct {
-	*json.Decoder
+	*jsontext.Decoder
 	counter *bufio.Reader // a second cursor over the same text, which counts lines
 	offset  int64         // current offset of counter
 	line    int           // line number at that offset
@@ -24,7 +23,9 @@ type jsonScanner struct {
 
 func newJSONScanner(text *io.SectionReader) *jsonScanner {
 	open := func() *bufio.Reader { return bufio.NewReader(io.NewSectionReader(text, 0, text.Size())) }
-	return &jsonScanner{Decoder: json.NewDecoder(open()), counter: open(), line: 1}
+	// The callers check names and UTF-8 themselves, to give better advice.
+	d := jsontext.NewDecoder(open(), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+	return &jsonScanner{Decoder: d, counter: open(), line: 1}
 }
 
 // lineAt returns the line of an offset. Offsets must not decrease between calls.
@@ -41,53 +42,62 @@ func (s *jsonScanner) lineAt(offset int64) int {
 
 // value returns the next value and the line on which it starts.
 func (s *jsonScanner) value() (raw json.RawMessage, line int, err error) {
-	if err := s.Decode(&raw); err != nil {
+	if raw, err = s.ReadValue(); err != nil {
 		return nil, 0, s.explain(err)
 	}
 	line = s.lineAt(s.InputOffset() - int64(len(raw)))
 	if !utf8.Valid(raw) { // reject invalid UTF-8, which encoding/json would silently replace with U+FFFD
 		return nil, 0, atLine(line, errors.New("invalid UTF-8; save the file as UTF-8, and put binary data in key_b64 or value_b64 as base64"))
 	}
-	return raw, line, nil
+	return raw.Clone(), line, nil
+}
+
+// more reports whether the current array or object, or else the input, has another value. It also
+// reports true for invalid input, so that the next read returns the error.
+func (s *jsonScanner) more() bool {
+	kind := s.PeekKind()
+	if kind == 0 && s.StackDepth() == 0 {
+		_, err := s.ReadToken() // returns the error of PeekKind
+		return err != io.EOF
+	}
+	return kind != ']' && kind != '}'
 }
 
 // delimiter consumes a bracket or a brace.
 func (s *jsonScanner) delimiter() error {
-	_, err := s.Token()
+	_, err := s.ReadToken()
 	return s.explain(err)
 }
 
 // finish checks that the input ends here.
 func (s *jsonScanner) finish() error {
-	if _, err := s.Token(); err != io.EOF {
-		return atLine(s.lineAt(s.InputOffset()), errors.New("unexpected text after the end of the JSON; remove it, or import it as a separate file"))
+	_, err := s.ReadToken()
+	offset := s.InputOffset()
+	if syntax, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		offset = syntax.ByteOffset
+	} else if err == io.EOF {
+		return nil
+	} else if err != nil {
+		return err
 	}
-	return nil
+	return atLine(s.lineAt(offset), errors.New("unexpected text after the end of the JSON; remove it, or import it as a separate file"))
 }
 
 var section = regexp.MustCompile(`^\[[\w. -]+\]\s*$`)
 
 // explain adds the line number and a suggested fix to a decoder error.
 func (s *jsonScanner) explain(err error) error {
-	var syntax *json.SyntaxError
-	truncated := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-	if !truncated && !errors.As(err, &syntax) {
+	syntax, ok := errors.AsType[*jsontext.SyntacticError](err)
+	if !ok {
 		return err
 	}
-	// The offsets in the errors of a Decoder are unreliable once Token has been called, so scan the failed value again.
-	rest, _ := io.ReadAll(s.Buffered()) // cannot fail: it reads from memory
-	offset := s.InputOffset() + int64(len(rest)-len(bytes.TrimLeft(rest, " \t\r\n")))
-	var again *json.SyntaxError
-	if errors.As(json.Unmarshal(rest, new(json.RawMessage)), &again) && (truncated || oldmessage.SameText(again, syntax)) {
-		offset = s.InputOffset() + again.Offset - 1
-	}
-	switch line := s.lineAt(offset); {
-	case bytes.IndexByte(rest, 0) >= 0:
+	switch line := s.lineAt(syntax.ByteOffset); {
+	case bytes.IndexByte(s.UnreadBuffer(), 0) >= 0:
 		return atLine(line, errZeroByte)
-	case truncated:
+	case errors.Is(err, io.ErrUnexpectedEOF):
 		return atLine(line, errors.New("the JSON ends unexpectedly; check whether the file was truncated"))
 	default:
-		return atLine(line, fmt.Errorf("invalid JSON: %w; JSON allows no comments, trailing commas or single quotes", err))
+		return atLine(line, fmt.Errorf("invalid JSON: %w; JSON allows no comments, trailing commas or single quotes", syntax.Err))
 	}
 }
 
@@ -110,7 +120,7 @@ func (r *reader) readJSON(text *io.SectionReader, first byte) error {
 		}
 	}
 	records := recordReader{reader: r}
-	for s.More() {
+	for s.more() {
 		raw, line, err := s.value()
 		if err != nil {
 			return err
@@ -132,7 +142,7 @@ func (r *reader) readJSON(text *io.SectionReader, first byte) error {
 // such as {"a":"1"}, as opposed to a record such as {"key":"a","value":"1"}.
 func isObjectOfKeys(s *jsonScanner) bool {
 	raw, _, err := s.value()
-	if err != nil || s.More() {
+	if err != nil || s.more() {
 		return false
 	}
 	members, _ := parseMembers(raw) // ignore the duplicate error: names that differ only in case are distinct keys here
@@ -144,12 +154,12 @@ func (r *reader) readObject(s *jsonScanner) error {
 	if err := s.delimiter(); err != nil {
 		return err
 	}
-	for s.More() {
-		name, err := s.Token()
+	for s.more() {
+		name, err := s.ReadToken()
 		if err != nil {
 			return s.explain(err)
 		}
-		key, _ := name.(string) // the decoder accepts only strings here
+		key := name.String() // the decoder accepts only strings here
 		raw, line, err := s.value()
 		if err != nil {
 			return err
