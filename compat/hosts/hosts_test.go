@@ -22,7 +22,7 @@ var hosts = []struct {
 	replaces []string
 	tags     string
 }{
-	{name: "etcd36", requires: []string{"go.etcd.io/etcd/client/v3 v3.6.5", "go.etcd.io/etcd/api/v3 v3.6.18"}},
+	{name: "etcd36", requires: []string{"go.etcd.io/etcd/client/v3 v3.6.5", "go.etcd.io/etcd/api/v3 v3.6.18"}}, // an early client, with the latest API of 3.6
 	{name: "etcd37", requires: []string{"go.etcd.io/etcd/client/v3 v3.7.5"}},
 	{name: "consul", requires: []string{"github.com/hashicorp/consul/api v1.34.5"}},
 	{name: "clientgo", requires: []string{"k8s.io/client-go v0.36.1"}},

@@ -1,6 +1,7 @@
 // Serves the npm libraries under test over HTTP, on the port given as the argument. See bridge_test.go.
 'use strict';
-const { RedisStore: SessionStore } = require('connect-redis');
+const { findPackageJSON } = require('node:module');
+const path = require('node:path');
 const express = require('express');
 const { rateLimit } = require('express-rate-limit');
 const session = require('express-session');
@@ -10,6 +11,10 @@ const { RateLimiterRedis } = require('rate-limiter-flexible');
 const { createClient } = require('redis');
 const { Mutex } = require('redis-semaphore');
 const Redlock = require('redlock');
+
+// connect-redis exports itself only to import, which ignores NODE_PATH.
+const connectRedis = findPackageJSON('connect-redis', require.resolve('express'));
+const { RedisStore: SessionStore } = require(path.join(path.dirname(connectRedis), require(connectRedis).exports['.'].import));
 
 /** @typedef {{extend: () => Promise<unknown>, release: () => Promise<unknown>}} Lock */
 /** @typedef {Record<string, string>} Query */

@@ -148,7 +148,7 @@ func TestScan(t *testing.T) {
 			t.Errorf("got no %v", want)
 		}
 		fields := 0
-		for it := c.HScan(t.Context(), "hash", 0, "", 64).Iterator(); it.Next(t.Context()); {
+		for range c.HScan(t.Context(), "hash", 0, "", 64).Iterator().Vals(t.Context()) {
 			fields++
 		}
 		if fields != 1000 {

@@ -181,6 +181,11 @@ func (r *runner) test(ctx context.Context, s suite, binary string) (results, err
 		cmd.Dir = filepath.Join(r.tree, s.dir)
 	}
 	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0", "GOWORK=off", agents.BinaryEnv+"="+binary, "MESH_SOURCE="+r.tree)
+	modules, err := installNPMClients(ctx, filepath.Join(r.release, s.dir, "npm"))
+	if err != nil {
+		return results{}, fmt.Errorf("install the npm packages of %s: %w", s.dir, err)
+	}
+	cmd.Env = append(cmd.Env, "NODE_PATH="+modules)
 	var output bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &output, os.Stderr
 	p, err := agents.Start(cmd, "")
@@ -194,6 +199,19 @@ func (r *runner) test(ctx context.Context, s suite, binary string) (results, err
 	case <-ctx.Done():
 		return results{}, context.Cause(ctx)
 	}
+}
+
+// installNPMClients installs the packages that dir pins, because the release's tests may not work with later versions.
+// It returns their directory, or "" if dir pins none or npm is missing, in which case those tests skip themselves.
+func installNPMClients(ctx context.Context, dir string) (modules string, err error) {
+	if _, err := os.Stat(filepath.Join(dir, "package-lock.json")); errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	_, err = agents.Output(exec.CommandContext(ctx, "npm", "ci", "--prefix", dir, "--ignore-scripts", "--no-audit", "--no-fund"))
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", nil
+	}
+	return filepath.Join(dir, "node_modules"), err
 }
 
 func (r *runner) runMutants(ctx context.Context) error {
