@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // Page returns the help of cmd, with all its subcommands and flags.
@@ -25,9 +26,23 @@ func Page(cmd *cobra.Command, width int) string {
 	for _, group := range append(slices.Clone(cmd.Groups()), &cobra.Group{Title: "Commands:"}) {
 		section(&b, group.Title, list(cmd, width, func(sub *cobra.Command) bool { return sub.GroupID == group.ID }))
 	}
-	section(&b, "Flags:", cmd.LocalFlags().FlagUsagesWrapped(width))
-	section(&b, "Global flags:", cmd.InheritedFlags().FlagUsagesWrapped(width))
+	section(&b, "Flags:", usages(cmd.LocalFlags(), width))
+	section(&b, "Global flags:", usages(cmd.InheritedFlags(), width))
 	return b.String()
+}
+
+// usages describes flags without the "[=true|false]" that pflag appends to each boolean one, which narrows the descriptions.
+func usages(flags *pflag.FlagSet, width int) string {
+	shown := pflag.NewFlagSet("", pflag.ContinueOnError)
+	shown.SortFlags = flags.SortFlags
+	flags.VisitAll(func(f *pflag.Flag) {
+		plain := *f
+		if f.Value.Type() == "bool" {
+			plain.Value = struct{ pflag.Value }{f.Value} // hides the method IsBoolFlag
+		}
+		shown.AddFlag(&plain)
+	})
+	return shown.FlagUsagesWrapped(width)
 }
 
 // Overview returns the short help of root, which lists only the named commands.

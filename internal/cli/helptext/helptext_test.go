@@ -1,6 +1,10 @@
 package helptext
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/spf13/pflag"
+)
 
 func TestExamplesStayValidShell(t *testing.T) {
 	const script = `  kv put a/b c   # fits
@@ -19,6 +23,16 @@ func TestExamplesStayValidShell(t *testing.T) {
       --timeout 10s locks
 `
 	if got := examples(script, 28); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestBooleanFlagsShowNoValue(t *testing.T) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.BoolP("all", "a", false, "everything")
+	flags.Bool("wait", true, "block")
+	const want = "  -a, --all    everything\n      --wait   block (default true)\n"
+	if got := usages(flags, 80); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
