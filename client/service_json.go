@@ -3,7 +3,9 @@ package client
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -31,6 +33,9 @@ func (c *HealthCheck) UnmarshalJSON(data []byte) error {
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&j); err != nil {
+		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok { // encoding/json does not add the enclosing field
+			wrong.Field = strings.TrimSuffix("check."+wrong.Field, ".")
+		}
 		return err
 	}
 	*c = HealthCheck(j.plainCheck)

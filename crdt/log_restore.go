@@ -9,8 +9,8 @@ import (
 const (
 	// restoredSeq is set in the seq of a restored entry's sort key.
 	restoredSeq = 1 << 63
-	// restoreGap is how many logical ticks a restore leaves free before the appended entries. It uses
-	// one each time that it continues at another writer.
+	// restoreGap is how many logical ticks a restore leaves free before the appended entries. A restore
+	// uses one tick each time its writer changes.
 	restoreGap = 1 << 12
 )
 

@@ -128,8 +128,8 @@ func (s *Server) readHold(w http.ResponseWriter, r *http.Request, c *call, strea
 	var b holdBody
 	d := json.NewDecoder(jsonlimit.Objects(io.LimitReader(r.Body, maxStrongBody), maxServiceObjects, errServiceObjects))
 	d.DisallowUnknownFields()
-	if err = d.Decode(&b); err == nil && !streaming && d.More() { // More also reads to the end, which starts the detection of a disconnect
-		err = errors.New("the body has more than one value; send a single JSON object")
+	if err = d.Decode(&b); err == nil && !streaming {
+		err = checkEnd(d) // reading to the end also starts the detection of a disconnect
 	}
 	if errors.Is(err, errServiceObjects) {
 		return e, err

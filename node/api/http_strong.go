@@ -63,18 +63,30 @@ func (s *Server) readJSON(w http.ResponseWriter, r *http.Request, c *call, q *qu
 	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxStrongBody))
 	d.DisallowUnknownFields()
 	err := d.Decode(v)
+	if err == nil {
+		err = checkEnd(d)
+	}
 	var large *http.MaxBytesError
 	switch {
-	case err == nil && !d.More(), errors.Is(err, io.EOF): // an empty body leaves v unchanged
+	case err == nil, errors.Is(err, io.EOF): // an empty body leaves v unchanged
 		return nil
 	case errors.As(err, &large):
 		return fmt.Errorf("%w: the request body is larger than %d bytes", client.ErrTooLarge, maxStrongBody)
 	case errors.Is(err, errServiceObjects):
 		return err
-	case err == nil:
-		err = errors.New("the body has more than one value; send a single JSON object")
 	}
 	return fmt.Errorf("%w: the body must be %s: %w", client.ErrBadRequest, shape, body.Explain(nil, err))
+}
+
+// checkEnd reads the rest of a body whose value d has decoded, and returns an error if it has more text or cannot be read.
+func checkEnd(d *json.Decoder) error {
+	if !d.More() {
+		return nil
+	}
+	if _, err := d.Token(); err != nil && err != io.EOF && !errors.As(err, new(*json.SyntaxError)) {
+		return err
+	}
+	return errors.New("the body has more than one value; send a single JSON object")
 }
 
 // respondStrong validates the query parameters, executes a call on a strong keyspace,

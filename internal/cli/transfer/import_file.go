@@ -424,6 +424,8 @@ func jsonForm(field string) string {
 		return "use an integer"
 	case "path", "path_b64":
 		return `use an array of strings, such as ["name"]`
+	case "end":
+		return "use the last line as the export wrote it"
 	case "expires":
 		return `use a time such as "2030-01-31T12:00:00Z"`
 	}

@@ -3,6 +3,7 @@ package body
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -43,15 +44,14 @@ type listBody[T any] []T
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (l *listBody[T]) UnmarshalJSON(b []byte) error {
-	if len(b) > 0 && b[0] == '[' {
-		return json.Unmarshal(b, (*[]T)(l))
+	if len(b) == 0 || b[0] != '[' {
+		b = slices.Concat([]byte("["), b, []byte("]"))
 	}
-	var one T
-	if err := json.Unmarshal(b, &one); err != nil {
-		return err
+	err := json.Unmarshal(b, (*[]T)(l))
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		wrong.Field = "an element" // encoding/json does not add the name of the list
 	}
-	*l = listBody[T]{one}
-	return nil
+	return err
 }
 
 // checkTexts returns an error if a string in list was not valid UTF-8. name is the JSON

@@ -1,6 +1,7 @@
 package body
 
 import (
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -37,6 +38,25 @@ func TestErrorsIncludeLocation(t *testing.T) {
 	} {
 		if _, err := ParseUpdate([]byte(c.text)); !errors.Is(err, client.ErrBadRequest) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s:\ngot  %v\nwant %s", c.text, err, c.want)
+		}
+	}
+}
+
+// encoding/json does not tell which field an error of an UnmarshalJSON method is about.
+func TestErrorsInNestedValuesNameTheirPlace(t *testing.T) {
+	for _, c := range []struct {
+		text string
+		into any
+		want string
+	}{
+		{`{"add":1}`, new(Set), "an element is a JSON number but must be a string"},
+		{`{"add":["a",1]}`, new(Set), "an element is a JSON number but must be a string"},
+		{`{"add_b64":["!"]}`, new(Set), "an element: illegal base64 data at input byte 0"},
+		{`{"checks":["x"]}`, new(client.Service), "check is a JSON string but must be an object"},
+		{`{"checks":[{"tcp":1}]}`, new(client.Service), "check.tcp is a JSON number but must be a string"},
+	} {
+		if err := Explain(nil, json.Unmarshal([]byte(c.text), c.into)); err == nil || err.Error() != c.want {
+			t.Errorf("%s: got %v, want %s", c.text, err, c.want)
 		}
 	}
 }

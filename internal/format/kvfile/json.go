@@ -23,7 +23,7 @@ type jsonScanner struct {
 
 func newJSONScanner(text *io.SectionReader) *jsonScanner {
 	open := func() *bufio.Reader { return bufio.NewReader(io.NewSectionReader(text, 0, text.Size())) }
-	// The callers check names and UTF-8 themselves, to give better advice.
+	// Duplicate names and invalid UTF-8 are reported later, with better advice.
 	d := jsontext.NewDecoder(open(), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 	return &jsonScanner{Decoder: d, counter: open(), line: 1}
 }
@@ -91,10 +91,14 @@ func (s *jsonScanner) explain(err error) error {
 	if !ok {
 		return err
 	}
-	switch line := s.lineAt(syntax.ByteOffset); {
+	offset, truncated := syntax.ByteOffset, errors.Is(err, io.ErrUnexpectedEOF)
+	if truncated {
+		offset-- // a final newline starts no line
+	}
+	switch line := s.lineAt(offset); {
 	case bytes.IndexByte(s.UnreadBuffer(), 0) >= 0:
 		return atLine(line, errZeroByte)
-	case errors.Is(err, io.ErrUnexpectedEOF):
+	case truncated:
 		return atLine(line, errors.New("the JSON ends unexpectedly; check whether the file was truncated"))
 	default:
 		return atLine(line, fmt.Errorf("invalid JSON: %w; JSON allows no comments, trailing commas or single quotes", syntax.Err))

@@ -145,6 +145,7 @@ func TestRejectedFiles(t *testing.T) {
 		{text: "\n[db]\nhost=x\n", line: 2, want: "INI"},
 		{text: "a=1\n[db]\nhost=x\n", line: 2, want: "INI"},
 		{text: "<?xml version=\"1.0\"?>\n", line: 1, want: "XML"},
+		{text: "{\n", line: 1, want: "truncated"},
 		{text: "```json\n{}\n```\n", line: 1, want: "Markdown"},
 		{text: "a=1\n\nb 2\n", line: 3, want: "expected KEY=VALUE"},
 		{text: "a=1\nb 2\n", options: Options{Format: Plain}, line: 2, want: "one form"},
