@@ -149,7 +149,7 @@ var rules = []rule{
 	{name: "the product needs no test code", of: []string{"/cmd...", "/etcd", "/redis"}, not: []string{"/gossip/sim...", "/storage/storagetest...", "/client/clienttest...", "pgregory.net/rapid"}},
 	{name: "only the adapter imports serf and memberlist", of: []string{"/..."}, exempt: []string{"/gossip/mesh/internal/swim"}, not: []string{"github.com/hashicorp/serf...", "github.com/hashicorp/memberlist..."}, direct: true},
 	// The daemon's settings are a pflag.FlagSet, which its configuration file sets too.
-	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/cli/commands", "/internal/cli/agent", "/internal/cli/listflag"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
+	{name: "only commands import pflag", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/cli/commands", "/internal/cli/agent", "/internal/cli/listflag", "/internal/cli/helptext"}, not: []string{"github.com/spf13/pflag..."}, direct: true},
 	{name: "only commands depend on cobra", of: []string{"/..."}, exempt: []string{"/cmd...", "/internal/cli/commands", "/internal/cli/helptext"}, not: []string{"github.com/spf13/cobra..."}},
 	// Only direct imports are checked, because hashicorp/raft itself imports testing.
 	{name: "the product does not import testing", of: []string{"/..."}, exempt: []string{"/internal/testutil...", "/jepsen...", "/compat...", "/storage/storagetest", "/client/clienttest", "/node/clustertest"}, not: []string{"testing..."}, direct: true},
