@@ -2,10 +2,10 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 )
 
@@ -34,7 +34,7 @@ func (c *HealthCheck) UnmarshalJSON(data []byte) error {
 	d.DisallowUnknownFields()
 	if err := d.Decode(&j); err != nil {
 		if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok { // encoding/json does not add the enclosing field
-			wrong.Field = strings.TrimSuffix("check."+wrong.Field, ".")
+			wrong.Field = cmp.Or(wrong.Field, "a check")
 		}
 		return err
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -78,13 +79,15 @@ func (s *Server) readJSON(w http.ResponseWriter, r *http.Request, c *call, q *qu
 	return fmt.Errorf("%w: the body must be %s: %w", client.ErrBadRequest, shape, body.Explain(nil, err))
 }
 
-// checkEnd reads the rest of a body whose value d has decoded, and returns an error if it has more text or cannot be read.
+// checkEnd reads the rest of a body whose value d has decoded, and returns an error if more text follows.
+// It ignores a read error, because the value is complete.
 func checkEnd(d *json.Decoder) error {
 	if !d.More() {
 		return nil
 	}
-	if _, err := d.Token(); err != nil && err != io.EOF && !errors.As(err, new(*json.SyntaxError)) {
-		return err
+	rest, _ := io.ReadAll(d.Buffered()) // cannot fail: it reads from memory
+	if len(bytes.Trim(rest, " \t\r\n")) == 0 {
+		return nil
 	}
 	return errors.New("the body has more than one value; send a single JSON object")
 }

@@ -12,7 +12,7 @@ const { createClient } = require('redis');
 const { Mutex } = require('redis-semaphore');
 const Redlock = require('redlock');
 
-// connect-redis exports itself only to import, which ignores NODE_PATH.
+// connect-redis can only be loaded with `import`, which ignores NODE_PATH.
 const connectRedis = findPackageJSON('connect-redis', require.resolve('express'));
 const { RedisStore: SessionStore } = require(path.join(path.dirname(connectRedis), require(connectRedis).exports['.'].import));
 

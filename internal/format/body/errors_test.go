@@ -52,8 +52,8 @@ func TestErrorsInNestedValuesNameTheirPlace(t *testing.T) {
 		{`{"add":1}`, new(Set), "an element is a JSON number but must be a string"},
 		{`{"add":["a",1]}`, new(Set), "an element is a JSON number but must be a string"},
 		{`{"add_b64":["!"]}`, new(Set), "an element: illegal base64 data at input byte 0"},
-		{`{"checks":["x"]}`, new(client.Service), "check is a JSON string but must be an object"},
-		{`{"checks":[{"tcp":1}]}`, new(client.Service), "check.tcp is a JSON number but must be a string"},
+		{`{"checks":["x"]}`, new(client.Service), "a check is a JSON string but must be an object"},
+		{`{"checks":[{"tcp":1}]}`, new(client.Service), "tcp is a JSON number but must be a string"},
 	} {
 		if err := Explain(nil, json.Unmarshal([]byte(c.text), c.into)); err == nil || err.Error() != c.want {
 			t.Errorf("%s: got %v, want %s", c.text, err, c.want)
