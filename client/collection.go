@@ -212,8 +212,7 @@ func (l *Log) Cap(ctx context.Context, n int) (Version, error) {
 	return l.ks.Update(ctx, []Change{{Verb: VerbLogCap, Key: l.key, N: int64(n)}}, &UpdateOptions{Durable: l.Durable, Acks: l.Acks})
 }
 
-// Entries yields the entries, oldest first. It uses the options After, Limit and Seen. If a restore has since
-// inserted entries before the position in After, Entries yields those first.
+// Entries yields the entries, oldest first. It uses the options After, Limit and Seen.
 func (l *Log) Entries(ctx context.Context, o *ElementsOptions) iter.Seq2[Element, error] {
 	opts := *copyOf(o)
 	return elementsAs(ctx, l.ks, l.key, TypeLog, opts)

@@ -81,8 +81,7 @@ type View struct {
 }
 
 // A Position is an opaque cursor within the elements of a key. It is valid on every
-// node. The empty Position precedes all elements. If clients append to a log during its restore, two reads
-// may return different positions for an entry from that time; [Element.Version] identifies an entry.
+// node. The empty Position precedes all elements.
 type Position string
 
 // An Element is one element of a set, one field of a map that has a value, or one entry
@@ -107,7 +106,7 @@ type ElementsOptions struct {
 	// Under restricts a map to the field at this path and the fields nested in it, or a
 	// set to this one element. It is an error for a log.
 	Under []string
-	// After skips everything up to and including that position. For logs, see [Log.Entries].
+	// After skips everything up to and including that position.
 	After Position
 	// Limit is the maximum number of elements. Zero means no limit.
 	Limit int

@@ -6,6 +6,8 @@ import "slices"
 type indexedCells interface {
 	// CountCells returns the number of cells of key that have the given kind.
 	CountCells(key string, kind Kind) int
+	// HasRestoredEntries reports whether IsRestoredEntry is true for a cell of key.
+	HasRestoredEntries(key string) bool
 	// DescendShown is like Cells.Descend, but may skip cells that are not visible.
 	DescendShown(key string, yield func(*Cell) bool)
 }

@@ -103,7 +103,8 @@ func (d *Draft) trimLog(key string, more int) error {
 		// Each search first skips the entries that the draft has removed. Reading as many
 		// entries ahead as it has appended keeps the total cost linear.
 		log.oldest = nil
-		for c := range d.cellsUnder(key, entryPrefix, KindLog) { // oldest first: the replica's entries precede the draft's
+		entries := d.cellsUnder(key, entryPrefix, KindLog) // in path order: the replica's entries precede the draft's
+		for c := range OldestEntries(entries, d.mayHaveRestored(key)) {
 			if log.oldest = append(log.oldest, c); len(log.oldest) == n+log.appended {
 				break
 			}
@@ -165,7 +166,13 @@ func LogEntries(cells iter.Seq[*Cell]) []*Cell {
 			entries = append(entries, c)
 		}
 	}
-	return entries[max(len(entries)-logCap(caps), 0):]
+	excess := len(entries) - logCap(caps)
+	if excess <= 0 {
+		return entries
+	}
+	kept := slices.Collect(OldestEntries(slices.Values(entries), true))[excess:]
+	slices.SortFunc(kept, ComparePaths)
+	return kept
 }
 
 // CapOf returns the capacity of the log made of cells.

@@ -1,58 +1,25 @@
 package crdt
 
-import (
-	"cmp"
-	"iter"
-	"slices"
-)
+import "iter"
 
-const (
-	// restoredSeq is set in the seq of a restored entry's sort key.
-	restoredSeq = 1 << 63
-	// restoreGap is how many logical ticks a restore leaves free before the appended entries. A restore
-	// uses one tick each time its writer changes.
-	restoreGap = 1 << 12
-)
+// restoredSeq marks the sort key of a restored entry. The other bits of its seq are an HLC: the time of the backup, with
+// the entry's position within its op as the logical counter.
+const restoredSeq = 1 << 63
 
-// LogRestore adds an entry from a backup to a log, after the other restored entries. The first one goes before the
-// appended entries that are present or whose timestamp is at least before, or to the end of the log if before is zero.
+const _ uint16 = MaxCovers // the highest position must fit the logical counter
+
+// LogRestore appends an entry from a backup that was taken at savedMs, in Unix milliseconds. The entry sorts like any
+// other append, but is evicted as if it had been written at savedMs; see [OldestEntries].
 // LogRestore removes nothing: reads hide the entries that exceed the capacity, and the next append removes them.
 // Like [Draft.Rewrite], it is not covered by the compatibility promise.
-func (d *Draft) LogRestore(key string, value []byte, before HLC) error {
+func (d *Draft) LogRestore(key string, value []byte, savedMs int64) error {
 	if err := d.checkKind(key, KindLog); err != nil {
 		return err
 	}
 	delete(d.logs, key)
-	if d.restoredKey != key {
-		d.restoredKey, d.restoredAt = key, d.restoredTime(key, before)
-	}
-	return d.addEntry(key, restoredSortKey(d.restoredAt, d.nextDot()), value)
-}
-
-func restoredSortKey(at HLC, dot Dot) sortKey { return sortKey{at, dot.Inc, restoredSeq | dot.Seq} }
-
-// restoredTime returns the timestamp in the sort key of a log's next restored entry.
-func (d *Draft) restoredTime(key string, before HLC) HLC {
-	if before == 0 {
-		return d.at
-	}
-	first := min(d.at, before)
-	var own, other HLC // the latest timestamps of restored entries
-	for c := range d.cellsUnder(key, entryPrefix, KindLog) {
-		switch k := sortKeyOf(c.Path); {
-		case k.seq < restoredSeq:
-			first = min(first, k.at)
-		case k.inc == d.r.Inc():
-			own = max(own, k.at)
-		default:
-			other = max(other, k.at)
-		}
-	}
-	// Continue after another writer's entries. On a tie, keep this writer's timestamp, so that concurrent restores do not interleave.
-	if other > own {
-		return other + 1
-	}
-	return cmp.Or(own, max(first, restoreGap+1)-restoreGap)
+	saved := HLCAt(min(savedMs, d.at.WallMs()))
+	position := d.seq - d.r.seq
+	return d.addEntry(key, sortKey{d.at, d.r.inc, restoredSeq | uint64(saved) | position}, value)
 }
 
 // IsRestoredEntry reports whether [Draft.LogRestore] has written c. It is not covered by the compatibility promise.
@@ -60,71 +27,43 @@ func IsRestoredEntry(c *Cell) bool {
 	return c.Kind == KindLog && sortKeyOf(c.Path).seq >= restoredSeq
 }
 
-// IsInsertedEntry reports whether a restore has written c with a sort key from before the write. It is false for a
-// copy of such an entry, as an undo writes. It is not covered by the compatibility promise.
-func IsInsertedEntry(c *Cell) bool {
-	if c.Kind != KindLog {
-		return false
+// OldestEntries yields a log's entries in the order of their eviction. That is their path order, in which they must be
+// given, except that a restored entry goes before the appends that are newer than its backup.
+//
+// Looking for restored entries takes a scan of the log, which the caller avoids by passing false for hasRestored.
+// OldestEntries is not covered by the compatibility promise.
+func OldestEntries(entries iter.Seq[*Cell], hasRestored bool) iter.Seq[*Cell] {
+	if !hasRestored {
+		return entries
 	}
-	k := sortKeyOf(c.Path)
-	return k == restoredSortKey(k.at, c.Dot) && k.at < c.HLC
-}
-
-// A LogCursor is the position of a reader in a log. A restore inserts entries before those that the reader may have
-// passed, so the cursor also records the newest write that the reader has passed.
-// It is not covered by the compatibility promise.
-type LogCursor struct {
-	Path   string  // of the furthest entry that the reader has passed
-	newest sortKey // the sort key that the newest write would have if it were an append
-}
-
-// ParseLogCursor is the inverse of [LogCursor.String]. It accepts any text, and is not covered by the compatibility promise.
-func ParseLogCursor(text string) LogCursor {
-	if len(text) != 2*entryPathLen {
-		return LogCursor{text, sortKeyOf(text)}
-	}
-	return LogCursor{text[:entryPathLen], sortKeyOf(text[entryPathLen:])}
-}
-
-// String returns the cursor's path, with a suffix if the reader has passed a newer write than the path implies.
-// Version 0.5 compares the whole text with paths, and so continues after Path.
-func (l LogCursor) String() string {
-	if l.newest == sortKeyOf(l.Path) {
-		return l.Path
-	}
-	return l.Path + l.newest.path()
-}
-
-// Pass advances the cursor over the entry c.
-func (l *LogCursor) Pass(c *Cell) {
-	written := sortKeyOf(c.Path)
-	if IsInsertedEntry(c) {
-		written = writeOrder(c)
-	}
-	if written.follows(l.newest) {
-		l.newest = written
-	}
-	l.Path = max(l.Path, c.Path)
-}
-
-// Missed returns the entries that were inserted after the cursor had advanced beyond their paths, oldest write
-// first. It reads the log's cells only as far back as the newest write that the reader has passed.
-func (l LogCursor) Missed(newestFirst iter.Seq[*Cell]) (missed []*Cell) {
-	for c := range newestFirst {
-		if !c.Annotation() && !writeOrder(c).follows(l.newest) {
-			break
+	return func(yield func(*Cell) bool) {
+		var appended []*Cell // not yielded yet
+		for c := range entries {
+			if !IsRestoredEntry(c) {
+				appended = append(appended, c)
+				continue
+			}
+			savedMs := HLC(sortKeyOf(c.Path).seq &^ restoredSeq).WallMs()
+			for len(appended) > 0 && sortKeyOf(appended[0].Path).at.WallMs() <= savedMs {
+				if !yield(appended[0]) {
+					return
+				}
+				appended = appended[1:]
+			}
+			if !yield(c) {
+				return
+			}
 		}
-		if c.Path <= l.Path && IsInsertedEntry(c) {
-			missed = append(missed, c)
+		for _, c := range appended {
+			if !yield(c) {
+				return
+			}
 		}
 	}
-	slices.Reverse(missed)
-	return missed
 }
 
-// writeOrder returns the sort key that c would have if it were an appended entry.
-func writeOrder(c *Cell) sortKey { return sortKey{c.HLC, c.Dot.Inc, c.Dot.Seq} }
-
-func (k sortKey) follows(other sortKey) bool {
-	return cmp.Or(cmp.Compare(k.at, other.at), cmp.Compare(k.inc, other.inc), cmp.Compare(k.seq, other.seq)) > 0
+// mayHaveRestored returns false if the replica's log at key is known to have no restored entries.
+func (d *Draft) mayHaveRestored(key string) bool {
+	cells, indexed := d.r.cells.(indexedCells)
+	return !indexed || cells.HasRestoredEntries(key)
 }

@@ -1,40 +1,35 @@
 package crdt
 
 import (
-	"fmt"
-	"slices"
+	"errors"
 	"testing"
 )
 
-// Two replicas restore the same entries in turns. The capacity then hides one whole copy, and no entry is missing.
-func TestConcurrentRestoresOfLogDoNotInterleave(t *testing.T) {
-	var replicas []*Replica
-	for inc := range Inc(2) {
-		replicas = append(replicas, NewReplica(State{Inc: inc + 1, Cells: NewMapCells(), Clock: NewClock()}))
-	}
-	var ms int64
-	write := func(r *Replica, change func(*Draft) error) *Op {
-		ms++
+// The cells have no index here, unlike those of a keyspace.
+func TestLogEvictsRestoredEntriesByTimeOfBackup(t *testing.T) {
+	r := NewReplica(State{Inc: 1, Cells: NewMapCells(), Clock: NewClock()})
+	write := func(ms int64, want string, change func(*Draft) error) {
+		t.Helper()
 		d := r.Draft(HLCAt(ms), func(*Cell) bool { return true })
 		if err := change(d); err != nil {
 			t.Fatal(err)
 		}
-		return r.Commit(d)[0]
+		r.Commit(d)
+		var got []byte
+		for _, c := range LogEntries(cellsOf(r, "log")) {
+			got = append(got, c.Value...)
+		}
+		if string(got) != want {
+			t.Errorf("at %d ms: got %s, want %s", ms, got, want)
+		}
 	}
-	a, b := replicas[0], replicas[1]
-	b.Apply(write(a, func(d *Draft) error { return d.LogCap("log", 4) }))
-	b.Apply(write(a, func(d *Draft) error { return d.LogAppend("log", []byte("new")) }))
-	for i := range 3 {
-		restore := func(d *Draft) error { return d.LogRestore("log", fmt.Append(nil, i), HLCAt(1)) }
-		fromA, fromB := write(a, restore), write(b, restore)
-		a.Apply(fromB)
-		b.Apply(fromA)
-	}
-	var got []string
-	for _, c := range LogEntries(cellsOf(a, "log")) {
-		got = append(got, string(c.Value))
-	}
-	if want := []string{"0", "1", "2", "new"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	const savedMs = 1
+	add := func(d *Draft, value string) error { return d.LogAppend("log", []byte(value)) }
+	restore := func(d *Draft, value string) error { return d.LogRestore("log", []byte(value), savedMs) }
+	write(1, "a", func(d *Draft) error { return errors.Join(d.LogCap("log", 3), add(d, "a")) })
+	write(2, "ab", func(d *Draft) error { return add(d, "b") })
+	write(3, "b12", func(d *Draft) error { return errors.Join(restore(d, "1"), restore(d, "2")) })
+	write(4, "b23", func(d *Draft) error { return restore(d, "3") })
+	write(5, "b3c", func(d *Draft) error { return add(d, "c") })
+	write(6, "cde", func(d *Draft) error { return errors.Join(add(d, "d"), add(d, "e")) })
 }

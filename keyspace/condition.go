@@ -9,7 +9,6 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
-	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // combinable maps the verbs that client.Call.Combine allows on an existing key to the kind that the key must have.
@@ -17,10 +16,6 @@ var combinable = map[client.Verb]crdt.Kind{
 	client.VerbCounterAdd: crdt.KindCounter, client.VerbSetAdd: crdt.KindSet, client.VerbMapPut: crdt.KindMap,
 	client.VerbLogAppend: crdt.KindLog, client.VerbLogCap: crdt.KindLog,
 }
-
-// restoredBefore returns the timestamp that restored log entries must precede, so that a full log does not evict the
-// later appends that have not arrived yet.
-func restoredBefore(c *undo.Combine) crdt.HLC { return crdt.HLCAt(max(c.SavedMs, 0) + 1) }
 
 // A conditionFilter applies the condition of one update. Its caller must hold k.mu.
 type conditionFilter struct {

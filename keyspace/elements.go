@@ -14,7 +14,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/model/op"
-	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // pageElements is the number of elements read per acquisition of the mutex.
@@ -150,14 +149,13 @@ func (k *Keyspace) Elements(ctx context.Context, key string, o *client.ElementsO
 		}
 		w, n := tokenRecorder{k: k, out: opts.Token}, 0
 		var page []*crdt.Cell
-		reader := logReader{crdt.ParseLogCursor(string(opts.After)), opts.After != "" && k.level.atLeast(protocol.LogCursors, k.env.now())}
 		for at, more := string(opts.After), true; more; {
 			if err := ctx.Err(); err != nil {
 				yield(client.Element{}, err)
 				return
 			}
 			var err error
-			page, at, more, err = k.elements(page[:0], key, at, reader, cmp.Or(opts.Limit, math.MaxInt)-n, &opts)
+			page, at, more, err = k.elements(page[:0], key, at, cmp.Or(opts.Limit, math.MaxInt)-n, &opts)
 			if w.out != nil {
 				if werr := w.record(ctx, dotsOf(page)...); werr != nil {
 					err = werr
@@ -171,12 +169,7 @@ func (k *Keyspace) Elements(ctx context.Context, key string, o *client.ElementsO
 				return
 			}
 			for _, c := range page {
-				e := k.element(c)
-				if c.Kind == crdt.KindLog {
-					reader.Pass(c)
-					e.Position = client.Position(reader.String())
-				}
-				if !yield(e, nil) {
+				if !yield(k.element(c), nil) {
 					return
 				}
 				if n++; n == opts.Limit {
@@ -199,8 +192,8 @@ func (k *Keyspace) checkElements(ctx context.Context, key string, o *client.Elem
 
 // elements appends one page of key's elements to page, but at most limit. The argument after is the
 // position at which the previous page ended. If the result more is true, there are
-// further elements, and the caller passes the result last as the next position. A log has one page, which starts at reader.
-func (k *Keyspace) elements(page []*crdt.Cell, key, after string, reader logReader, limit int, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
+// further elements, and the caller passes the result last as the next position. A log has one page.
+func (k *Keyspace) elements(page []*crdt.Cell, key, after string, limit int, o *client.ElementsOptions) (_ []*crdt.Cell, last string, more bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.catchUpExpiry()
@@ -217,7 +210,7 @@ func (k *Keyspace) elements(page []*crdt.Cell, key, after string, reader logRead
 		return page, "", false, err
 	}
 	if kind == crdt.KindLog {
-		return k.entries(page, key, reader, limit, now), "", false, nil
+		return k.entries(page, key, after, limit, now), "", false, nil
 	}
 	if kind == crdt.KindMap && k.shadowedByParent(key, under, o.Under, now) {
 		return page, "", false, nil

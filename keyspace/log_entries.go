@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
@@ -24,40 +25,43 @@ func (k *Keyspace) countEntries(key string, nowMs int64) (entries, excess int) {
 // setsCapacity reports whether a cell of a log holds its capacity, and not an entry.
 func setsCapacity(c *crdt.Cell) bool { return len(c.Path) == 1 }
 
-// A logReader is the position of one call of Elements in a log.
-type logReader struct {
-	crdt.LogCursor
-	// findsMissed is false at the start of the log, and while a member may run version 0.5, whose positions
-	// lack the suffix and would repeat inserted entries.
-	findsMissed bool
-}
-
-// entries appends at most limit entries of the log at key that the reader has not passed.
-func (k *Keyspace) entries(page []*crdt.Cell, key string, reader logReader, limit int, nowMs int64) []*crdt.Cell {
-	_, excess := k.countEntries(key, nowMs)
-	evicted := "" // the path of the last entry that exceeds the capacity
-	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
-		if excess == 0 {
-			break
-		}
-		if !setsCapacity(c) {
-			evicted, excess = c.Path, excess-1
-		}
-	}
-	if reader.findsMissed {
-		missed := slices.DeleteFunc(k.index.Missed(key, reader.LogCursor), func(c *crdt.Cell) bool {
-			return c.Path <= evicted || !k.visibleIn(k.resolutions.get(key), c, nowMs)
-		})
-		page = append(page, missed[:min(len(missed), limit)]...)
-	}
-	after := max(reader.Path, evicted)
-	for c := range k.visibleFrom(key, after+"\x00", crdt.KindLog, nowMs) {
+// entries appends at most limit entries of the log at key that follow the position after.
+func (k *Keyspace) entries(page []*crdt.Cell, key, after string, limit int, nowMs int64) []*crdt.Cell {
+	evicted := k.excessEntries(key, nowMs)
+	for c := range k.entriesFrom(key, after+"\x00", nowMs) {
 		if len(page) == limit {
 			break
 		}
-		if !setsCapacity(c) {
+		if !evicted[c.Path] {
 			page = append(page, c)
 		}
 	}
 	return page
+}
+
+// excessEntries returns the paths of the entries that exceed the capacity of the log at key.
+func (k *Keyspace) excessEntries(key string, nowMs int64) map[string]bool {
+	_, excess := k.countEntries(key, nowMs)
+	if excess == 0 {
+		return nil
+	}
+	paths := make(map[string]bool, excess)
+	for c := range crdt.OldestEntries(k.entriesFrom(key, "", nowMs), k.index.HasRestoredEntries(key)) {
+		paths[c.Path] = true
+		if len(paths) == excess {
+			break
+		}
+	}
+	return paths
+}
+
+// entriesFrom yields the visible entries of the log at key whose path is at least from, including those that exceed its capacity.
+func (k *Keyspace) entriesFrom(key, from string, nowMs int64) iter.Seq[*crdt.Cell] {
+	return func(yield func(*crdt.Cell) bool) {
+		for c := range k.visibleFrom(key, from, crdt.KindLog, nowMs) {
+			if !setsCapacity(c) && !yield(c) {
+				return
+			}
+		}
+	}
 }

@@ -1,8 +1,8 @@
 package keyspace
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,77 +14,73 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/model/op"
-	"github.com/meshkv/meshkv/internal/model/protocol"
 	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
-// A reader that continues at its last position gets each entry once, whatever a restore inserts before that position.
-func TestLogReaderGetsEachEntryOnce(t *testing.T) {
-	ctx := t.Context()
-	restoring := op.WithCondition(ctx, op.Condition{Combine: new(undo.Combine)})
+// A modelEntry is an entry of the model of a log.
+type modelEntry struct {
+	value    string
+	ageMs    int64 // the time of the append, or of the backup
+	position client.Position
+}
+
+// The log lists its entries in the order of their writes, at positions that never change, and evicts them by age.
+func TestRestoredLogMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		k := openEmpty(testEnv())
-		var restored, appended, unread []string
-		var position client.Position
-		read := func(after client.Position, limit int) (values []string, last client.Position) {
-			last = after
-			for e, err := range k.Elements(ctx, "log", &client.ElementsOptions{After: after, Limit: limit}) {
-				if errors.Is(err, client.ErrNotFound) {
-					break
-				} else if err != nil {
-					t.Fatal(err)
-				}
-				values, last = append(values, string(e.Value)), e.Position
-			}
-			return values, last
-		}
-		written := 0
-		write := func(restores bool) {
-			var changes []client.Change
-			for range rapid.IntRange(1, 3).Draw(t, "entries") {
-				written++
-				entry := fmt.Sprint(written)
-				changes, unread = append(changes, client.Change{Verb: client.VerbLogAppend, Key: "log", Value: []byte(entry)}), append(unread, entry)
-				if restores {
-					restored = append(restored, entry)
-				} else {
-					appended = append(appended, entry)
-				}
-			}
-			writing := ctx
-			if restores {
-				writing = restoring
-			}
-			if _, err := k.Update(writing, changes, nil); err != nil {
+		rapid.SyncTest(t, func(t *rapid.T) {
+			k, ctx := openEmpty(testEnv()), t.Context()
+			capacity := rapid.SampledFrom([]int{2, 5, 14}).Draw(t, "capacity") // the index stores long logs differently
+			if _, err := client.LogOf(k, "log").Cap(ctx, capacity); err != nil {
 				t.Fatal(err)
 			}
-		}
-		t.Repeat(map[string]func(*rapid.T){
-			"append":  func(*rapid.T) { write(false) },
-			"restore": func(*rapid.T) { write(true) },
-			"delete": func(t *rapid.T) {
-				if _, err := k.Delete(ctx, "log", nil); err != nil {
+			saved := time.Now().Add(rapid.SampledFrom([]time.Duration{0, 2500 * time.Millisecond}).Draw(t, "time of the backup"))
+			restoring := op.WithCondition(ctx, op.Condition{Combine: &undo.Combine{SavedMs: saved.UnixMilli()}})
+			var model []*modelEntry
+			for step := range rapid.IntRange(1, 30).Draw(t, "steps") {
+				time.Sleep(time.Second)
+				writing, ageMs := ctx, time.Now().UnixMilli()
+				if time.Now().After(saved) && rapid.Bool().Draw(t, "restores") {
+					writing, ageMs = restoring, saved.UnixMilli()
+				}
+				var changes []client.Change
+				for i := range rapid.IntRange(1, 3).Draw(t, "entries") {
+					e := &modelEntry{value: fmt.Sprint(step, ".", i), ageMs: ageMs}
+					changes = append(changes, client.Change{Verb: client.VerbLogAppend, Key: "log", Value: []byte(e.value)})
+					model = append(model, e)
+					if len(model) > capacity {
+						oldest := slices.MinFunc(model, func(a, b *modelEntry) int { return cmp.Compare(a.ageMs, b.ageMs) })
+						model = slices.DeleteFunc(model, func(e *modelEntry) bool { return e == oldest })
+					}
+				}
+				if _, err := k.Update(writing, changes, nil); err != nil {
 					t.Fatal(err)
 				}
-				restored, appended, unread = nil, nil, nil
-			},
-			"read": func(t *rapid.T) {
-				limit := rapid.IntRange(1, 4).Draw(t, "limit")
-				want := slices.DeleteFunc(slices.Concat(restored, appended), func(entry string) bool { return !slices.Contains(unread, entry) })
-				want = want[:min(len(want), limit)]
-				var got []string
-				if got, position = read(position, limit); !slices.Equal(got, want) {
-					t.Fatalf("got %q, want %q", got, want)
-				}
-				unread = slices.DeleteFunc(unread, func(entry string) bool { return slices.Contains(got, entry) })
-			},
-			"": func(t *rapid.T) {
-				if got, _ := read("", 0); !slices.Equal(got, slices.Concat(restored, appended)) {
-					t.Fatalf("got %q, want %q and then %q", got, restored, appended)
-				}
-			},
+				checkLog(t, k, model)
+			}
 		})
 	})
+}
+
+// checkLog compares the log with its model, reading from the start and from the position of each entry.
+func checkLog(t *rapid.T, k *Keyspace, model []*modelEntry) {
+	var after client.Position
+	for ; len(model) > 0; after, model = model[0].position, model[1:] {
+		n := 0
+		for got, err := range k.Elements(t.Context(), "log", &client.ElementsOptions{After: after}) {
+			if err != nil || n == len(model) {
+				t.Fatalf("got %+v, %v after %d entries, want %d entries", got, err, n, len(model))
+			}
+			want := model[n]
+			want.position = cmp.Or(want.position, got.Position)
+			if string(got.Value) != want.value || got.Position != want.position {
+				t.Fatalf("got %s at %v, want %s at %v", got.Value, got.Position, want.value, want.position)
+			}
+			n++
+		}
+		if n != len(model) {
+			t.Fatalf("got %d entries, want %d", n, len(model))
+		}
+	}
 }
 
 // restoreEntries writes log entries as the restore of a backup from the time saved does.
@@ -123,20 +119,15 @@ func wantEntries(t *testing.T, k *Keyspace, after client.Position, want string) 
 	return after
 }
 
-// A member of version 0.5 returns only the entries whose path is greater than the reader's position, and drops its suffix.
-func TestRestoreBesideOldMemberAppends(t *testing.T) {
+// Version 0.5 uses the path of an entry as its position, so a reader can move between the versions.
+func TestPositionOfRestoredEntryIsItsPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		env, level, saved := testEnv(), protocol.LogCursors-1, time.Now()
-		env.Level = func(string) int { return level }
-		k := openEmpty(env)
+		k, saved := openEmpty(testEnv()), time.Now()
 		writeEntries(t, t.Context(), k, "a")
 		restoreEntries(t, k, saved, "1", "2")
 		if got, want := wantEntries(t, k, "", "a 1 2"), k.index.Top("log").Path; string(got) != want {
 			t.Errorf("got the position %x, want the path %x", string(got), want)
 		}
-		level++
-		restoreEntries(t, k, saved, "3")
-		wantEntries(t, k, "", "a 1 2 3")
 	})
 }
 
@@ -161,56 +152,28 @@ func TestRestoreOfLogContinuesAtAnotherNode(t *testing.T) {
 		restoreEntries(t, b, saved, "5", "6") // before it has the previous batch
 		replicate(a, b, exchange)
 		restoreEntries(t, a, saved, "7")
-		wantEntries(t, a, "", "1 2 3 4 5 6 7 new")
+		wantEntries(t, a, "", "new 1 2 3 4 5 6 7")
 		if n, err := client.LogOf(a, "log").Len(t.Context()); n != 8 || err != nil {
 			t.Errorf("Len: got %d, %v, want 8", n, err)
 		}
 	})
 }
 
-func TestLogReaderFindsRestoredEntriesBehindOlderAppend(t *testing.T) {
+// Two appends arrive after the restore. The one from before the backup is evicted first, and the other one last.
+func TestRestoredLogEvictsLateAppendsByAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, exchange := linkedPair(t, testEnv(), peerEnv())
 		writeEntries(t, t.Context(), b, "old")
-		saved := time.Now().Add(time.Millisecond)
-		writeEntries(t, t.Context(), a, "new")
-		position := wantEntries(t, a, "", "new")
+		saved := time.Now()
+		writeEntries(t, t.Context(), b, "new")
+		update(t, a, client.Change{Verb: client.VerbLogCap, Key: "log", N: 3})
 		restoreEntries(t, a, saved, "1", "2")
 		replicate(a, b, exchange)
-		wantEntries(t, a, "", "old 1 2 new")
-		wantEntries(t, a, position, "1 2")
-	})
-}
-
-// Programs may recognize the entries that they have already read by their positions.
-func TestPositionsSurviveEvictionOfRestoredEntries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		k := openEmpty(testEnv())
-		update(t, k, client.Change{Verb: client.VerbLogCap, Key: "log", N: 3})
-		positions := make(map[string]client.Position)
-		restoreEntries(t, k, time.Now(), "1", "2")
-		for _, entry := range []string{"a", "b", "c"} {
-			writeEntries(t, t.Context(), k, entry)
-			for e, err := range k.Elements(t.Context(), "log", nil) {
-				if earlier, ok := positions[string(e.Value)]; err != nil || ok && e.Position != earlier {
-					t.Fatalf("entry %s: got %v, %v, want %v", e.Value, e.Position, err, earlier)
-				}
-				positions[string(e.Value)] = e.Position
-			}
+		wantEntries(t, b, "", "new 1 2")
+		for _, want := range []string{"new 2 a", "new a a", "a a a"} {
+			writeEntries(t, t.Context(), b, "a")
+			replicate(a, b, exchange)
+			wantEntries(t, a, "", want)
 		}
-	})
-}
-
-// An old node that joins after the restore returns the entry's path as the position.
-func TestReadBesideOldMemberFollowsPaths(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		env, level := testEnv(), protocol.LogCursors
-		env.Level = func(string) int { return level }
-		k := openEmpty(env)
-		restoreEntries(t, k, time.Now(), "1", "2")
-		position := client.Position(k.index.Top("log").Path)
-		level--
-		writeEntries(t, t.Context(), k, "new")
-		wantEntries(t, k, position, "new")
 	})
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
 	"github.com/meshkv/meshkv/internal/model/op"
-	"github.com/meshkv/meshkv/internal/model/protocol"
 )
 
 // Update implements client.Keyspace.
@@ -51,10 +50,6 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 	var dot crdt.Dot
 	merged := op.IsMerged(ctx)
 	condition, conditional := op.ConditionOf(ctx)
-	var before crdt.HLC // zero while an older member would hide inserted log entries from readers
-	if condition.Combine != nil && k.level.atLeast(protocol.LogCursors, now) {
-		before = restoredBefore(condition.Combine)
-	}
 	err = k.writeBatch(ctx, now, len(changes), concern{opts.Acks, opts.Durable}, opts.Token, func(h crdt.HLC) (err error) {
 		for i := range changes {
 			c := &changes[i]
@@ -72,7 +67,7 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 			for c := range prefetched(k, changes, func(c *client.Change) string { return c.Key }) {
 				var err error
 				if c.Verb == client.VerbLogAppend && condition.Combine != nil {
-					err = d.LogRestore(c.Key, c.Value, before)
+					err = d.LogRestore(c.Key, c.Value, condition.Combine.SavedMs)
 				} else {
 					err = k.change(d, c, now, hideSiblings)
 				}

@@ -48,13 +48,13 @@ func (x *Index) DescendShown(key string, yield func(*crdt.Cell) bool) {
 	x.Descend(key, yield)
 }
 
-// Missed returns the result of [crdt.LogCursor.Missed] for the shown cells of key. It does not search a long log
-// into which no restore has inserted entries. It is not covered by the compatibility promise.
-func (x *Index) Missed(key string, cursor crdt.LogCursor) []*crdt.Cell {
-	if w := x.tree(key); w != nil && w.inserted == 0 {
-		return nil
+// HasRestoredEntries reports whether [crdt.IsRestoredEntry] is true for a cell of key, hidden or not.
+// It is not covered by the compatibility promise.
+func (x *Index) HasRestoredEntries(key string) bool {
+	if w := x.tree(key); w != nil {
+		return w.restored > 0
 	}
-	return cursor.Missed(func(yield func(*crdt.Cell) bool) { x.DescendShown(key, yield) })
+	return x.Family(key).Highest(crdt.IsRestoredEntry) != nil
 }
 
 // CountCells returns the number of cells of key that have the given kind, hidden or not.

@@ -60,7 +60,7 @@ func TestRestoreCombinesWithConcurrentWrites(t *testing.T) {
 					}
 				}
 				// The old node's values must not return beside those that were kept.
-				d.rejoin(m, "counter=101 log=saved log=new map.a=saved map.b=new map.c=new map.d=new map.e.child=new retyped.new set.new set.saved untouched=saved value=new")
+				d.rejoin(m, "counter=101 log=new log=saved map.a=saved map.b=new map.c=new map.d=new map.e.child=new retyped.new set.new set.saved untouched=saved value=new")
 			})
 		})
 	}
@@ -140,10 +140,10 @@ func TestRestoreCombinesFullLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runDisaster(t, func(t *testing.T, d *disaster) {
-				var entries []string
+				var entries []string // oldest first
 				write := func(m *nodetest.Machine) {
 					entry := fmt.Sprint(len(entries))
-					entries = append(entries, "log="+entry)
+					entries = append(entries, entry)
 					update(t, m, appendTo("log", entry))
 				}
 				update(t, d.lost, add(client.VerbLogCap, "log", int64(c.savedCap)))
@@ -162,7 +162,11 @@ func TestRestoreCombinesFullLog(t *testing.T) {
 					t.Fatalf("got %v and the messages %q", err, messages)
 				}
 				for range 2 {
-					wantContents(t, m, "log "+strings.Join(entries[len(entries)-c.kept:], " "))
+					got, _ := readLog(t, m, "")
+					slices.Sort(got)
+					if want := slices.Sorted(slices.Values(entries[len(entries)-c.kept:])); !slices.Equal(got, want) {
+						t.Fatalf("got the entries %q, want %q", got, want)
+					}
 					write(m)
 				}
 			})
@@ -356,7 +360,7 @@ func TestReaderOfLogFindsRestoredEntries(t *testing.T) {
 	}
 }
 
-// The restore inserts the saved entries before one that the reader has passed.
+// The reader has passed an entry that is newer than the saved ones.
 func TestReaderOfNewLogFindsRestoredEntries(t *testing.T) {
 	runDisaster(t, func(t *testing.T, d *disaster) {
 		update(t, d.lost, appendTo("log", "1"), appendTo("log", "2"))
@@ -372,10 +376,10 @@ func TestReaderOfNewLogFindsRestoredEntries(t *testing.T) {
 		}
 		got, position := readLog(t, m, position)
 		again, _ := readLog(t, m, position)
-		if want := []string{"1", "2", "unread"}; !slices.Equal(got, want) || len(again) > 0 {
+		if want := []string{"unread", "1", "2"}; !slices.Equal(got, want) || len(again) > 0 {
 			t.Errorf("got %q and then %q, want only %q", got, again, want)
 		}
-		wantContents(t, m, "log=1 log=2 log=read log=unread")
+		wantContents(t, m, "log=read log=unread log=1 log=2")
 	})
 }
 
@@ -450,7 +454,7 @@ func TestRestoreOfFullLogKeepsAppendInFlight(t *testing.T) {
 		}
 		cluster.Net.Heal()
 		nodetest.AwaitConverged(t, "ks", a, b)
-		wantContents(t, a, "k=v log log=2 log=new")
+		wantContents(t, a, "k=v log log=new log=2")
 	})
 }
 

@@ -61,7 +61,6 @@ const (
 	SuppliedSecrets  = 7 // a node accepts a supplied secret as a bearer token or password
 	SharedNames      = 7 // a server grants shared host names in a renewal
 	InheritedFences  = 7 // a restore does not count the fences of a new keyspace as keys
-	LogCursors       = 7 // a read returns the entries that a restore has inserted before the reader's position
 )
 
 // versions holds the first version that supports each level.
