@@ -24,7 +24,7 @@ var (
 	ErrNotCreated = errors.New("does not exist")
 )
 
-var errTooManyRemovals = fmt.Errorf("%w: it removes more than %d values or elements: split it into smaller batches", ErrBatchSize, MaxRemoves)
+var errTooManyRemovals = fmt.Errorf("%w: it removes more than %d values or elements: split it into smaller batches, or delete a large key outside a batch", ErrBatchSize, MaxRemoves)
 
 // maxRemovedScan is the largest number of removed cells that a draft searches linearly.
 // With more cells, the draft builds the map removedSet.
