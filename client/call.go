@@ -72,7 +72,7 @@ type Call struct {
 	// executes it. It exists for restores. Nodes of version 0.5 or earlier ignore the field.
 	OnlyMissing bool
 	// Combine, if not nil, relaxes OnlyMissing: the update may add to an existing counter, set, map or log. It omits
-	// the equal value, elements, fields, capacity and deadline that the key already has, and a full log evicts its entries before newer ones.
+	// the equal value, elements, fields, capacity and deadline that the key already has, and a full log evicts the update's entries before newer ones.
 	// Without OnlyMissing, the update continues the restore of a key that needs several updates.
 	Combine *undo.Combine
 

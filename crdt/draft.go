@@ -53,6 +53,8 @@ type Draft struct {
 	logs       map[string]*draftLog
 	removedSet map[Dot]struct{} // dots of the removed cells; built on the first lookup among more than maxRemovedScan
 	changed    keyFilter        // the keys of the added and removed cells
+	// restoredLogs holds the keys that LogRestore has added to.
+	restoredLogs []string
 	// newest is a cache for kindOf. It maps a key to the key's newest visible cell in
 	// the replica, ignoring cells that this draft has removed. Keys for which Cells.Top
 	// already returns that cell are not cached.

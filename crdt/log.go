@@ -82,11 +82,11 @@ func (d *Draft) LogCap(key string, n int) error {
 type draftLog struct {
 	entries  int     // number of entries, including hidden ones
 	appended int     // number of entries that the draft has appended
-	oldest   []*Cell // some of the oldest entries, in order
+	oldest   []*Cell // the next entries to evict
 }
 
-// trimLog removes a log's oldest entries to make room for the number of new entries
-// given by more.
+// trimLog removes a log's entries in [EvictionOrder], to make room for the number of new
+// entries given by more.
 //
 // It stops at MaxRemoves, the most cells that one op may remove. The log can then
 // remain over its capacity, for example after a partition in which both sides filled
@@ -104,7 +104,7 @@ func (d *Draft) trimLog(key string, more int) error {
 		// entries ahead as it has appended keeps the total cost linear.
 		log.oldest = nil
 		entries := d.cellsUnder(key, entryPrefix, KindLog) // in path order: the replica's entries precede the draft's
-		for c := range OldestEntries(entries, d.mayHaveRestored(key)) {
+		for c := range EvictionOrder(entries, d.mayHaveRestored(key)) {
 			if log.oldest = append(log.oldest, c); len(log.oldest) == n+log.appended {
 				break
 			}
@@ -153,8 +153,8 @@ func logCap(cells []*Cell) int {
 }
 
 // LogEntries returns the visible entries of the log made of cells, oldest first. cells
-// must be in ComparePaths order. If concurrent appends have exceeded the capacity, only
-// the newest entries are returned.
+// must be in ComparePaths order. If concurrent appends have exceeded the capacity, it
+// omits the entries that the next append would evict.
 func LogEntries(cells iter.Seq[*Cell]) []*Cell {
 	var entries, caps []*Cell
 	for c := range cells {
@@ -170,7 +170,7 @@ func LogEntries(cells iter.Seq[*Cell]) []*Cell {
 	if excess <= 0 {
 		return entries
 	}
-	kept := slices.Collect(OldestEntries(slices.Values(entries), true))[excess:]
+	kept := slices.Collect(EvictionOrder(slices.Values(entries), true))[excess:]
 	slices.SortFunc(kept, ComparePaths)
 	return kept
 }

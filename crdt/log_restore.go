@@ -1,25 +1,41 @@
 package crdt
 
-import "iter"
+import (
+	"iter"
+	"slices"
+)
 
 // restoredSeq marks the sort key of a restored entry. The other bits of its seq are an HLC: the time of the backup, with
-// the entry's position within its op as the logical counter.
+// the entry's offset within its op as the logical counter.
 const restoredSeq = 1 << 63
 
-const _ uint16 = MaxCovers // the highest position must fit the logical counter
+const _ uint16 = MaxCovers // the highest offset must fit the logical counter
 
 // LogRestore appends an entry from a backup that was taken at savedMs, in Unix milliseconds. The entry sorts like any
-// other append, but is evicted as if it had been written at savedMs; see [OldestEntries].
-// LogRestore removes nothing: reads hide the entries that exceed the capacity, and the next append removes them.
-// Like [Draft.Rewrite], it is not covered by the compatibility promise.
+// other append, but is evicted before the appends that are newer than savedMs. LogRestore removes nothing; call
+// [Draft.TrimRestoredLogs] after the draft's last change. Like [Draft.Rewrite], it is not covered by the compatibility promise.
 func (d *Draft) LogRestore(key string, value []byte, savedMs int64) error {
 	if err := d.checkKind(key, KindLog); err != nil {
 		return err
 	}
 	delete(d.logs, key)
+	if len(d.restoredLogs) == 0 || d.restoredLogs[len(d.restoredLogs)-1] != key {
+		d.restoredLogs = append(d.restoredLogs, key)
+	}
 	saved := HLCAt(min(savedMs, d.at.WallMs()))
-	position := d.seq - d.r.seq
-	return d.addEntry(key, sortKey{d.at, d.r.inc, restoredSeq | uint64(saved) | position}, value)
+	offset := d.seq - d.r.seq
+	return d.addEntry(key, sortKey{d.at, d.r.inc, restoredSeq | uint64(saved) | offset}, value)
+}
+
+// TrimRestoredLogs removes the entries that exceed the capacity of the logs that [Draft.LogRestore] has added to. Reads
+// would hide those entries anyway, but version 0.5 would hide others. It is not covered by the compatibility promise.
+func (d *Draft) TrimRestoredLogs() error {
+	for _, key := range d.restoredLogs {
+		if err := d.trimLog(key, 0); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // IsRestoredEntry reports whether [Draft.LogRestore] has written c. It is not covered by the compatibility promise.
@@ -27,12 +43,12 @@ func IsRestoredEntry(c *Cell) bool {
 	return c.Kind == KindLog && sortKeyOf(c.Path).seq >= restoredSeq
 }
 
-// OldestEntries yields a log's entries in the order of their eviction. That is their path order, in which they must be
-// given, except that a restored entry goes before the appends that are newer than its backup.
+// EvictionOrder yields a log's entries in the order of their eviction. That is their path order, in which they must be
+// given, except that an append follows the restored entries whose backup is older than the append.
 //
 // Looking for restored entries takes a scan of the log, which the caller avoids by passing false for hasRestored.
-// OldestEntries is not covered by the compatibility promise.
-func OldestEntries(entries iter.Seq[*Cell], hasRestored bool) iter.Seq[*Cell] {
+// EvictionOrder is not covered by the compatibility promise.
+func EvictionOrder(entries iter.Seq[*Cell], hasRestored bool) iter.Seq[*Cell] {
 	if !hasRestored {
 		return entries
 	}
@@ -62,8 +78,8 @@ func OldestEntries(entries iter.Seq[*Cell], hasRestored bool) iter.Seq[*Cell] {
 	}
 }
 
-// mayHaveRestored returns false if the replica's log at key is known to have no restored entries.
+// mayHaveRestored returns false if the log at key is known to have no restored entries.
 func (d *Draft) mayHaveRestored(key string) bool {
 	cells, indexed := d.r.cells.(indexedCells)
-	return !indexed || cells.HasRestoredEntries(key)
+	return !indexed || cells.HasRestoredEntries(key) || slices.Contains(d.restoredLogs, key)
 }

@@ -46,7 +46,7 @@ func (k *Keyspace) excessEntries(key string, nowMs int64) map[string]bool {
 		return nil
 	}
 	paths := make(map[string]bool, excess)
-	for c := range crdt.OldestEntries(k.entriesFrom(key, "", nowMs), k.index.HasRestoredEntries(key)) {
+	for c := range crdt.EvictionOrder(k.entriesFrom(key, "", nowMs), k.index.HasRestoredEntries(key)) {
 		paths[c.Path] = true
 		if len(paths) == excess {
 			break

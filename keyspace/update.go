@@ -75,6 +75,9 @@ func (k *Keyspace) Update(ctx context.Context, changes []client.Change, o *clien
 					return err
 				}
 			}
+			if err := d.TrimRestoredLogs(); err != nil {
+				return err
+			}
 			switch {
 			case opts.Override:
 			case !merged:
