@@ -77,7 +77,7 @@ func (k *Keyspace) view(key string, sample *op.Sample) (v client.View, err error
 	case crdt.KindMap:
 		v.Len = k.index.CountShown(key, crdt.KindMap)
 	case crdt.KindLog:
-		v.Len, _ = k.countEntries(key, now)
+		v.Len, _ = k.viewLog(key, now).count()
 	case crdt.KindCounter:
 		res := k.resolutions.get(key)
 		v.Number, err = res.CounterValue(cells, func(c *crdt.Cell) bool { return k.visibleIn(res, c, now) })
@@ -210,7 +210,7 @@ func (k *Keyspace) elements(page []*crdt.Cell, key, after string, limit int, o *
 		return page, "", false, err
 	}
 	if kind == crdt.KindLog {
-		return k.entries(page, key, after, limit, now), "", false, nil
+		return k.viewLog(key, now).read(page, after, limit), "", false, nil
 	}
 	if kind == crdt.KindMap && k.shadowedByParent(key, under, o.Under, now) {
 		return page, "", false, nil

@@ -5,19 +5,31 @@ import (
 	"slices"
 
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/keyspace/cells"
 )
 
-// countEntries returns the number of entries that reads of the log at key return, and the number
-// of older ones that they skip because concurrent appends have exceeded the log's capacity.
-func (k *Keyspace) countEntries(key string, nowMs int64) (entries, excess int) {
+// A logView reads the visible cells of one log. It is valid while the keyspace's lock is held.
+type logView struct {
+	key   string
+	index *cells.Index
+	cells func(from string) iter.Seq[*crdt.Cell] // yields the cells whose path is at least from
+}
+
+func (k *Keyspace) viewLog(key string, nowMs int64) logView {
+	return logView{key, k.index, func(from string) iter.Seq[*crdt.Cell] { return k.visibleFrom(key, from, crdt.KindLog, nowMs) }}
+}
+
+// count returns the number of entries that reads return, and the number of older ones that
+// they skip because concurrent appends have exceeded the log's capacity.
+func (l logView) count() (entries, excess int) {
 	var caps []*crdt.Cell
-	for c := range k.visibleFrom(key, "", crdt.KindLog, nowMs) {
+	for c := range l.cells("") {
 		if !setsCapacity(c) { // those cells sort before the entries
 			break
 		}
 		caps = append(caps, c)
 	}
-	all := k.index.CountShown(key, crdt.KindLog) - min(len(caps), 1)
+	all := l.index.CountShown(l.key, crdt.KindLog) - min(len(caps), 1)
 	entries = min(all, crdt.CapOf(slices.Values(caps)))
 	return entries, all - entries
 }
@@ -25,40 +37,40 @@ func (k *Keyspace) countEntries(key string, nowMs int64) (entries, excess int) {
 // setsCapacity reports whether a cell of a log holds its capacity, and not an entry.
 func setsCapacity(c *crdt.Cell) bool { return len(c.Path) == 1 }
 
-// entries appends at most limit entries of the log at key that follow the position after.
-func (k *Keyspace) entries(page []*crdt.Cell, key, after string, limit int, nowMs int64) []*crdt.Cell {
-	evicted := k.excessEntries(key, nowMs)
-	for c := range k.entriesFrom(key, after+"\x00", nowMs) {
+// read appends to page at most limit entries that follow the position after.
+func (l logView) read(page []*crdt.Cell, after string, limit int) []*crdt.Cell {
+	skipped := l.excess()
+	for c := range l.entries(after + "\x00") {
 		if len(page) == limit {
 			break
 		}
-		if !evicted[c.Path] {
+		if !skipped[c.Path] {
 			page = append(page, c)
 		}
 	}
 	return page
 }
 
-// excessEntries returns the paths of the entries that exceed the capacity of the log at key.
-func (k *Keyspace) excessEntries(key string, nowMs int64) map[string]bool {
-	_, excess := k.countEntries(key, nowMs)
-	if excess == 0 {
+// excess returns the paths of the entries that exceed the capacity.
+func (l logView) excess() map[string]bool {
+	_, n := l.count()
+	if n == 0 {
 		return nil
 	}
-	paths := make(map[string]bool, excess)
-	for c := range crdt.EvictionOrder(k.entriesFrom(key, "", nowMs), k.index.HasRestoredEntries(key)) {
+	paths := make(map[string]bool, n)
+	for c := range crdt.EvictionOrder(l.entries(""), l.index.HasRestoredEntries(l.key)) {
 		paths[c.Path] = true
-		if len(paths) == excess {
+		if len(paths) == n {
 			break
 		}
 	}
 	return paths
 }
 
-// entriesFrom yields the visible entries of the log at key whose path is at least from, including those that exceed its capacity.
-func (k *Keyspace) entriesFrom(key, from string, nowMs int64) iter.Seq[*crdt.Cell] {
+// entries yields the entries whose path is at least from, including those that exceed the capacity.
+func (l logView) entries(from string) iter.Seq[*crdt.Cell] {
 	return func(yield func(*crdt.Cell) bool) {
-		for c := range k.visibleFrom(key, from, crdt.KindLog, nowMs) {
+		for c := range l.cells(from) {
 			if !setsCapacity(c) && !yield(c) {
 				return
 			}

@@ -56,7 +56,7 @@ func TestRestoredLogMatchesModel(t *testing.T) {
 					t.Fatal(err)
 				}
 				checkLog(t, k, model)
-				if _, excess := k.countEntries("log", time.Now().UnixMilli()); excess > 0 {
+				if _, excess := k.viewLog("log", time.Now().UnixMilli()).count(); excess > 0 {
 					t.Fatalf("the log has %d entries beyond its capacity, and version 0.5 would hide the wrong ones", excess)
 				}
 			}
