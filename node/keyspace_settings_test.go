@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -251,6 +252,10 @@ func TestSettingsAndHistoryOverAPI(t *testing.T) {
 		call("POST", "/v1/keyspaces/ks/settings", `{"frozen":null,"max_value":null,"max_keys":null,"max_bytes":null,"rate":null,"settle_after_ms":null,"schema":null,"order":null}`, 200, &none)
 		if none != (client.KeyspaceSettings{}) {
 			t.Errorf("null for each: got %+v, want none", none)
+		}
+		call("POST", "/v1/keyspaces/ks/settings", `{"max_bytes":"10MB"}`, 400, &failed)
+		if got, want := fmt.Sprint(failed), "max_bytes is a JSON string but must be an integer"; !strings.Contains(got, want) {
+			t.Errorf("got %s, want %q", got, want)
 		}
 		call("POST", "/v1/keyspaces/ks/settings", `{"quota":1}`, 400, &failed)
 		var history struct {

@@ -2,11 +2,14 @@ package api
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/format/body"
 )
 
 // getHistory returns the recent changes to a key.
@@ -24,17 +27,20 @@ func (s *Server) postSettings(ctx context.Context, w http.ResponseWriter, r *htt
 	if err := q.finish(); err != nil {
 		return err
 	}
-	body, err := io.ReadAll(io.LimitReader(r.Body, maxSettingsBody+1))
+	text, err := io.ReadAll(io.LimitReader(r.Body, maxSettingsBody+1))
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w: the request body did not arrive completely, so no setting was changed", client.ErrTimeout)
-	case len(body) > maxSettingsBody:
+	case len(text) > maxSettingsBody:
 		return fmt.Errorf("%w: the keyspace settings are larger than %d bytes", client.ErrTooLarge, maxSettingsBody)
 	}
-	if len(body) == 0 {
+	if len(text) == 0 {
 		return s.respond(ctx, w, q, &client.Call{Op: client.OpSettings, Keyspace: c.keyspace})
 	}
-	change, err := client.ParseSettingsChange(body)
+	change, err := client.ParseSettingsChange(text)
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Errorf(`%w: the body must be an object such as {"max_bytes":10485760,"history":"24h"}: %w`, client.ErrBadRequest, body.Explain(nil, wrong))
+	}
 	if err != nil {
 		return err
 	}

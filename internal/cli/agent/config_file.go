@@ -17,6 +17,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/spelling"
 	"github.com/meshkv/meshkv/internal/base/textfile"
 	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/endpoint/consul"
 	"github.com/meshkv/meshkv/internal/format/display"
 )
 
@@ -91,10 +92,15 @@ func keyHint(key string, value any, flags *pflag.FlagSet) string {
 	if _, isTable := value.(map[string]any); isTable {
 		return "the file has no [sections], so put each key at the top level"
 	}
-	if near := spelling.Nearest(key, configKeys(flags)); near != "" {
+	const rule = "the keys are the flags that 'meshkv agent --help' lists, without the leading dashes"
+	near := spelling.Nearest(key, configKeys(flags))
+	if advice := consul.Replacement(key); advice != "" && near != strings.ReplaceAll(key, "_", "-") {
+		return "that is a Consul setting: " + advice + "; " + rule
+	}
+	if near != "" {
 		return fmt.Sprintf("did you mean %q?", near)
 	}
-	return "the keys are the flags that 'meshkv agent --help' lists, without the leading dashes"
+	return rule
 }
 
 // IsSetting reports whether a flag may appear in the configuration file. The other

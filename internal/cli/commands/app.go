@@ -293,10 +293,19 @@ func exactArgs(names ...string) cobra.PositionalArgs {
 		case len(args) > len(names) && strings.ContainsAny(cmd.Use, "<>"):
 			return usererr.Usagef("unexpected argument %q (for a file, use the shell's redirection): usage: %s", args[len(names)], cmd.UseLine())
 		case len(args) > len(names):
-			return usererr.Usagef("unexpected argument %q (quote values that contain spaces): usage: %s", args[len(names)], cmd.UseLine())
+			return usererr.Usagef("unexpected argument %q (quote values that contain spaces, and pass options as flags): usage: %s%s", args[len(names)], cmd.UseLine(), exampleHint(cmd))
 		}
 		return nil
 	}
+}
+
+// exampleHint returns the first example of cmd as the last clause of an error, or "" if that is not one plain command.
+func exampleHint(cmd *cobra.Command) string {
+	first, _, _ := strings.Cut(strings.TrimSpace(cmd.Example), "\n")
+	if !strings.HasPrefix(first, cmd.CommandPath()) || strings.ContainsAny(first, `#\`) {
+		return ""
+	}
+	return "; for example: " + first
 }
 
 // optionalArg allows at most one positional argument.

@@ -86,6 +86,7 @@ func TestTypeChanges(t *testing.T) {
 		{"counter add k/a 5 --acks most", "", "use local, quorum, all", codeUsage},
 		{"counter add k/a -5", "", "put a negative number after --", codeUsage},
 		{"counter add k/a 5 6", "", "unexpected argument", codeUsage},
+		{"counter add k/a 5 durable", "", "for example: meshkv counter add ", codeUsage},
 		{"counter add k/a five", "", "not a 64-bit integer", codeUsage},
 		{"counter add k", "", "has no key", codeUsage},
 		{"counter add", "", "KS/KEY is missing", codeUsage},

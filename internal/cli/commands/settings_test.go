@@ -68,6 +68,8 @@ func TestBadSettings(t *testing.T) {
 		want       string
 	}{
 		{"unknown key", "nmae = \"x\"", nil, `unknown key "nmae"`},
+		{"Consul's key", `retry_join = ["a"]`, nil, "that is a Consul setting: use --join"},
+		{"underscore", `data_dir = "a"`, nil, `did you mean "data-dir"?`},
 		{"unknown table", "[storage]\npath = \"x\"", nil, `unknown key "storage"`},
 		{"no setting", "config = \"x\"", nil, `unknown key "config"`},
 		{"no TOML", "name = ", nil, "line 1"},

@@ -189,9 +189,14 @@ func decodeMembers[T any](f *file, e element, members object, into *T) error {
 		return nil
 	}
 	for _, m := range members {
-		if own := decode(object{m}, new(T)); own != nil {
-			return m.errorf("%w", own)
+		own := decode(object{m}, new(T))
+		if own == nil {
+			continue
 		}
+		if _, isObject := m.value.(object); isObject && !f.isJSON { // see parseHCL
+			return m.errorf("the block has the label %.60q, but a definition takes none; write name = %.60[1]q inside the block", m.key)
+		}
+		return m.errorf("%w", own)
 	}
 	return e.errorf("%w", err)
 }

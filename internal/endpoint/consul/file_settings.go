@@ -43,6 +43,16 @@ var replacements = []struct{ settings, advice string }{
 	{"watches", `run "consul watch" as a process of its own`},
 }
 
+// Replacement returns the advice that names meshkv's equivalent of a Consul agent's setting, or "" if there is none.
+func Replacement(setting string) string {
+	for _, r := range replacements {
+		if slices.Contains(strings.Fields(r.settings), strings.ToLower(setting)) {
+			return r.advice
+		}
+	}
+	return ""
+}
+
 // namedSettings are the settings of a Consul agent whose objects may have a name or an ID.
 var namedSettings = []string{"nodemeta", "segments", "watches"}
 
@@ -62,12 +72,12 @@ func looksLikeDefinition(e element) (named bool) {
 // replacement. It omits the value, which may be a secret.
 func (f *file) explainSetting(block string, e element) {
 	name, hasMembers := block+e.key, false
+	if advice := Replacement(name); advice != "" {
+		f.warnf(e, "ignored the Consul setting %q: %s", name, advice)
+		return
+	}
 	for _, r := range replacements {
 		for setting := range strings.FieldsSeq(r.settings) {
-			if strings.EqualFold(setting, name) {
-				f.warnf(e, "ignored the Consul setting %q: %s", name, r.advice)
-				return
-			}
 			hasMembers = hasMembers || strings.HasPrefix(setting, strings.ToLower(name)+".")
 		}
 	}

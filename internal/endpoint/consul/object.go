@@ -21,7 +21,7 @@ func decodeJSON(text []byte, v any) error {
 	}
 	err := json.Unmarshal(text, v)
 	if syntax := new(json.SyntaxError); errors.As(err, &syntax) {
-		return fmt.Errorf("line %d: %w; JSON allows no comments, trailing commas or single quotes", 1+bytes.Count(text[:syntax.Offset], []byte("\n")), err)
+		return fmt.Errorf("line %d: %w; look for a missing comma or bracket, and for comments, trailing commas or single quotes, which JSON does not allow", 1+bytes.Count(text[:syntax.Offset], []byte("\n")), err)
 	}
 	return explainTypeError(err)
 }

@@ -101,7 +101,7 @@ func (s *jsonScanner) explain(err error) error {
 	case truncated:
 		return atLine(line, errors.New("the JSON ends unexpectedly; check whether the file was truncated"))
 	default:
-		return atLine(line, fmt.Errorf("invalid JSON: %w; JSON allows no comments, trailing commas or single quotes", syntax.Err))
+		return atLine(line, fmt.Errorf("invalid JSON: %w; look for a missing comma or bracket, and for comments, trailing commas or single quotes, which JSON does not allow", syntax.Err))
 	}
 }
 
