@@ -112,6 +112,9 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 			states = append(states, state)
 		}
 	}
+	if len(baseline) > 1 {
+		r.conn.Notef("%s: an earlier restore has merged late writes, and listed any keys that it skipped; to read those again, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
+	}
 	if len(states) > 1 {
 		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), report)
 	}
@@ -134,16 +137,19 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 	next, stop := iter.Pull2(changedKeys(baseline, merged))
 	defer stop()
 	late, lateErr, more := next()
-	skips := t.SkipList(r.opts.DryRun)
+	skips := t.SkipList(true) // a later dry run would find these writes merged
 	defer skips.Close()
-	changedSince := undo.Reason("it has a late write, but has changed since the removal; to read that write, run " + restoreCommand(r.removed, " --as NAME"))
+	changedSince := undo.Reason("it has a late write, but has changed since the removal, and may already include that write; compare it with the result of " + restoreCommand(r.removed, " --as NAME"))
 	m := bulk.Merger{Target: t, Exact: true, Override: t.HasSettings(), DryRun: r.opts.DryRun}
 	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
 		key := max(have.Key, want.Key)
 		for more && lateErr == nil && late.Key < key {
 			late, lateErr, more = next()
 		}
-		if lateErr != nil || late.Key != key || len(changes) == 0 {
+		if lateErr != nil || late.Key != key {
+			return true
+		}
+		if len(changes) == 0 && !accumulates(want.Kind) {
 			return true
 		}
 		changed := have.Differs(&late, time.Now())
@@ -158,6 +164,12 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 		r.conn.Notef("%s: merged late writes to %s from other replicas", t.Name(), display.Keys(n))
 	}
 	return err
+}
+
+// accumulates reports whether a repeated write changes a key of this type again. Such a key can lack a late write
+// although it has the merged value, because a client has made an equal write.
+func accumulates(kind client.Type) bool {
+	return kind == client.TypeCounter || kind == client.TypeBounded || kind == client.TypeLog
 }
 
 // cellFiles returns the files of cells, first those with all cells, and of these first the most recent.

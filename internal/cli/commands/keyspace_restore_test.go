@@ -205,6 +205,41 @@ func TestLateWritesArriveAfterRestore(t *testing.T) {
 	})
 }
 
+// A client's add has the same amount as the late one, so the counter only seems to include it.
+func TestLateAddIsListedIfValuesMatch(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
+		advice := advisedRestore(t, remover.expect("keyspace restore ks", codeOK, cutOff.m.Name()+" may have writes"))
+		remover.do("counter add ks/n 10", "put ks/new late")
+		heal()
+		if out := remover.expect(advice, codeOK, `skipped "n": it has a late write`).stderr; strings.Contains(out, `skipped "new"`) {
+			t.Errorf("got %s, want the equal value not listed", out)
+		}
+		remover.expect(advice, codeOK, "an earlier restore has merged late writes.*--as NAME")
+	})
+}
+
+// No dry run can list the skipped keys afterwards, because their replicas count as merged.
+func TestLateWritesListEverySkippedKey(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
+		const keys = 30
+		advice := advisedRestore(t, remover.expect("keyspace restore ks", codeOK, cutOff.m.Name()+" may have writes"))
+		ks, err := cutOff.m.Node.Keyspace(t.Context(), "ks")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range keys {
+			if _, err := ks.Put(t.Context(), fmt.Sprint("both", i), []byte("late"), nil); err != nil {
+				t.Fatal(err)
+			}
+			remover.do(fmt.Sprintf("put ks/both%d since", i))
+		}
+		heal()
+		if out := remover.expect(advice, codeOK, "skipped").stderr; strings.Count(out, `skipped "both`) != keys {
+			t.Errorf("got %s, want %d keys listed", out, keys)
+		}
+	})
+}
+
 func TestLeaveHandsOverLateWrites(t *testing.T) {
 	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
 		heal()
