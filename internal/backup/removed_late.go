@@ -112,11 +112,12 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 			states = append(states, state)
 		}
 	}
-	if len(baseline) > 1 {
-		r.conn.Notef("%s: an earlier restore has merged late writes, and listed any keys that it skipped; to read those again, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
+	repeated := len(replicas) > 1 && !slices.ContainsFunc(states, func(state string) bool { return !slices.Contains(r.kept.Merged, state) })
+	if repeated {
+		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
 	}
 	if len(states) > 1 {
-		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), report)
+		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), repeated, report)
 	}
 	if err != nil || r.opts.DryRun {
 		return err
@@ -124,7 +125,8 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	return r.recordMerged(ctx, states...)
 }
 
-func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], report *KeyspaceReport) error {
+// mergeLateWrites writes the difference between baseline and merged. repeated is true if an earlier restore has done so.
+func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], repeated bool, report *KeyspaceReport) error {
 	if r.opts.LateWrites { // otherwise run does this
 		finish := r.record(ctx)
 		defer finish()
@@ -139,7 +141,6 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 	late, lateErr, more := next()
 	skips := t.SkipList(true) // a later dry run would find these writes merged
 	defer skips.Close()
-	changedSince := undo.Reason("it has a late write, but has changed since the removal, and may already include that write; compare it with the result of " + restoreCommand(r.removed, " --as NAME"))
 	m := bulk.Merger{Target: t, Exact: true, Override: t.HasSettings(), DryRun: r.opts.DryRun}
 	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
 		key := max(have.Key, want.Key)
@@ -149,12 +150,12 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 		if lateErr != nil || late.Key != key {
 			return true
 		}
-		if len(changes) == 0 && !accumulates(want.Kind) {
+		if len(changes) == 0 && (repeated || !accumulates(want.Kind)) {
 			return true
 		}
 		changed := have.Differs(&late, time.Now())
 		if changed {
-			skips.Add(key, changedSince)
+			skips.Add(key, r.changedReason(&late, &want))
 		}
 		return changed
 	}
@@ -164,6 +165,26 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 		r.conn.Notef("%s: merged late writes to %s from other replicas", t.Name(), display.Keys(n))
 	}
 	return err
+}
+
+// changedReason explains why a key lacks the late writes that turn its baseline into merged.
+func (r *removedRestore) changedReason(baseline, merged *bulk.KeyState) undo.Reason {
+	const skipped = "it has a late write, but has changed since the removal; "
+	const unless = "unless the writer's log says \"moved this node's writes\" or an interrupted restore has applied it"
+	before, wasCounter := counterValue(baseline)
+	after, isCounter := counterValue(merged)
+	if wasCounter && isCounter && before != after {
+		return undo.Reason(fmt.Sprintf("%sthe write takes the counter from %d to %d, so add the difference, %s", skipped, before, after, unless))
+	}
+	return undo.Reason(skipped + "to read that write, run " + restoreCommand(r.removed, " --as NAME") + ". The key lacks it, " + unless)
+}
+
+// counterValue returns the value of a counter, or 0 for a missing key. ok is false for any other key.
+func counterValue(k *bulk.KeyState) (n int64, ok bool) {
+	if len(k.Changes) == 0 {
+		return 0, true
+	}
+	return k.Changes[0].N, k.Kind == client.TypeCounter
 }
 
 // accumulates reports whether a repeated write changes a key of this type again. Such a key can lack a late write

@@ -211,10 +211,21 @@ func TestLateAddIsListedIfValuesMatch(t *testing.T) {
 		advice := advisedRestore(t, remover.expect("keyspace restore ks", codeOK, cutOff.m.Name()+" may have writes"))
 		remover.do("counter add ks/n 10", "put ks/new late")
 		heal()
-		if out := remover.expect(advice, codeOK, `skipped "n": it has a late write`).stderr; strings.Contains(out, `skipped "new"`) {
+		if out := remover.expect(advice, codeOK, `skipped "n": it has a late write.* from 101 to 111`).stderr; strings.Contains(out, `skipped "new"`) {
 			t.Errorf("got %s, want the equal value not listed", out)
 		}
-		remover.expect(advice, codeOK, "an earlier restore has merged late writes.*--as NAME")
+		remover.expect(advice, codeOK, "an earlier restore has merged the same replicas.*--as NAME")
+	})
+}
+
+func TestRepeatedRestoreDoesNotListMergedAdd(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		heal()
+		remover.do("keyspace restore ks")
+		if out := remover.expect("keyspace restore ks --wins missing", codeOK, "an earlier restore has merged").stderr; strings.Contains(out, "skipped \"") {
+			t.Errorf("got %s, want no key listed", out)
+		}
+		remover.takeCounter("111")
 	})
 }
 
