@@ -27,8 +27,8 @@ func (d *Draft) LogRestore(key string, value []byte, savedMs int64) error {
 	return d.addEntry(key, sortKey{d.at, d.r.inc, restoredSeq | uint64(saved) | offset}, value)
 }
 
-// TrimRestoredLogs removes the entries that exceed the capacity of the logs that [Draft.LogRestore] has added to. Reads
-// would hide those entries anyway, but version 0.5 would hide others. It is not covered by the compatibility promise.
+// TrimRestoredLogs removes the entries that exceed the capacity of the logs that [Draft.LogRestore] has added to, up to
+// [MaxRemoves]. Reads would hide those entries anyway, but version 0.5 would hide others. It is not covered by the compatibility promise.
 func (d *Draft) TrimRestoredLogs() error {
 	for _, key := range d.restoredLogs {
 		if err := d.trimLog(key, 0); err != nil {
@@ -44,7 +44,7 @@ func IsRestoredEntry(c *Cell) bool {
 }
 
 // EvictionOrder yields a log's entries in the order of their eviction. That is their path order, in which they must be
-// given, except that an append follows the restored entries whose backup is older than the append.
+// given, except that a restored entry is evicted before any append that is newer than its backup.
 //
 // Looking for restored entries takes a scan of the log, which the caller avoids by passing false for hasRestored.
 // EvictionOrder is not covered by the compatibility promise.
