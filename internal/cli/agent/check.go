@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/meshkv/meshkv/internal/base/oserr"
@@ -29,6 +31,7 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 	}
 	errs = append(errs, s.validate(o.DefaultDataDir)...)
 	warnings = append(exposedSecrets(configPath, s), s.joinWarnings()...)
+	warnings = append(warnings, s.bootstrapWarnings()...)
 	if err := s.checkStillEnrolled(o.Enrolled); err != nil { // only a warning, because playbooks check the settings before "meshkv join"
 		warnings = append(warnings, err.Error())
 	}
@@ -79,6 +82,16 @@ func Check(ctx context.Context, o Options, configPath string) (warnings []string
 		e.close()
 	}
 	return warnings, errs
+}
+
+// bootstrapWarnings reports a list of servers that cannot form a cluster. The agent starts anyway, and serves eventual keyspaces.
+func (s *Settings) bootstrapWarnings() []string {
+	n := len(s.BootstrapServers)
+	distinct := len(slices.Compact(slices.Sorted(slices.Values(s.BootstrapServers))))
+	if distinct == n && slices.Contains([]int{0, 1, 3, 5}, n) {
+		return nil
+	}
+	return []string{fmt.Sprintf("--bootstrap-servers %q cannot form a new cluster, so strong keyspaces would stay unavailable; name 1, 3 or 5 distinct servers", strings.Join(s.BootstrapServers, ","))}
 }
 
 // besideAgent is the System for a check of an agent that is running. That agent has bound its ports, perhaps with more

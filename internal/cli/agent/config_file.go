@@ -94,7 +94,7 @@ func keyHint(key string, value any, flags *pflag.FlagSet) string {
 	}
 	const rule = "the keys are the flags that 'meshkv agent --help' lists, without the leading dashes"
 	near := spelling.Nearest(key, configKeys(flags))
-	if advice := consul.Replacement(key); advice != "" && near != strings.ReplaceAll(key, "_", "-") {
+	if advice := consul.Replacement(key); advice != "" && !strings.EqualFold(near, strings.ReplaceAll(key, "_", "-")) {
 		return "that is a Consul setting: " + advice + "; " + rule
 	}
 	if near != "" {

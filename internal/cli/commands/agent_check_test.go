@@ -64,6 +64,17 @@ func TestAgentCheck(t *testing.T) {
 	})
 }
 
+func TestAgentCheckWarnsOfBootstrapList(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		for list, invalid := range map[string]bool{"a": false, "a,b": true, "a,b,c": false, "a,b,a": true} {
+			r := bed.meshkv("agent", "--check", "--name", "a", "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir", t.TempDir(), "--server", "--bootstrap-servers", list)
+			if r.code != codeOK || strings.Contains(r.stderr, "1, 3 or 5") != invalid {
+				t.Errorf("%s: got %+v, want a warning: %t", list, r, invalid)
+			}
+		}
+	})
+}
+
 // agent --check accepts the settings of an agent that is already running, but still validates them.
 func TestAgentCheckWhileRunning(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {

@@ -144,6 +144,7 @@ func TestAdviceSuitsTheCommand(t *testing.T) {
 		s.expect("keyspace freeze locks", codeError, "write permissions")
 		s.expect("keyspace set locks --quota 4GiB", codeUsage, "only 'meshkv keyspace create'")
 		s.expect("keyspace set config --schema {}", codeUsage, "path of a file")
+		s.expect("import ./keys.jsonl config", codeUsage, "order of the arguments")
 		s.expect("import keys.jsonl config", codeUsage, "order of the arguments")
 		s.expect("export config keys.jsonl", codeUsage, "redirection")
 		s.expect("history config", codeUsage, "--since")

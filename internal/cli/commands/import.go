@@ -41,7 +41,7 @@ func (a *app) importCommand() *cobra.Command {
 			}
 			keyspace, prefix, err := keypath.ParsePrefix(args[0])
 			if err != nil {
-				return err
+				return fmt.Errorf("%w; check the order of the arguments: %s", err, cmd.UseLine())
 			}
 			o.Prefix = prefix
 			res, err := a.transferClient().Import(cmd.Context(), keyspace, a.input(args[1]), o)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 
@@ -107,11 +108,26 @@ func numberOf(f float64) json.Number {
 func parseHCL(text []byte) (element, error) {
 	file, err := parser.ParseDontErrorOnDuplicateKeys(text)
 	if at := new(parser.PosError); errors.As(err, &at) {
-		return element{}, &lineError{at.Pos.Line, fmt.Errorf("%w; the file must be JSON or HCL, with strings in double quotes", at.Err)}
+		return element{}, &lineError{at.Pos.Line, fmt.Errorf("%w; the file must be JSON or HCL, with strings in double quotes%s", at.Err, durationHint(text, at.Pos.Line))}
 	} else if err != nil {
 		return element{}, &lineError{1 + bytes.Count(bytes.TrimSpace(text), []byte("\n")), err}
 	}
 	return hclElement(&ast.ObjectType{Lbrace: token.Pos{Line: 1}, List: file.Node.(*ast.ObjectList)})
+}
+
+// bareDuration matches an assignment of a duration without quotes, and captures the duration.
+var bareDuration = regexp.MustCompile(`^[^"#/]*=\s*((?:[\d.]+(?:ms|s|m|h))+)\b`)
+
+// durationHint names the first duration without quotes up to a line, or returns "". The parser takes the unit for
+// the next key, and so reports a later line.
+func durationHint(text []byte, lastLine int) string {
+	lines := bytes.Split(text, []byte("\n"))
+	for i, line := range lines[:min(max(lastLine, 0), len(lines))] {
+		if m := bareDuration.FindSubmatch(line); m != nil {
+			return fmt.Sprintf("; on line %d, write %.40q", i+1, m[1])
+		}
+	}
+	return ""
 }
 
 func hclElement(n ast.Node) (e element, err error) {

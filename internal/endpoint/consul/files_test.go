@@ -182,6 +182,7 @@ func TestRejectedDefinitions(t *testing.T) {
 		`line 1: the block has the label "web"`:                                     {"a.hcl", `service "web" { port = 80 }`},
 		`write name = "up" inside the block`:                                        {"a.hcl", `service { name = "a" check "up" { ttl = "1h" } }`},
 		"look for a missing comma":                                                  {"a.json", `{"service":{"name":"a" "port":80}}`},
+		`on line 2, write "10s"`:                                                    {"a.hcl", "check {\n interval = 10s\n}"},
 		"no service mesh":                                                           {"a.hcl", `service { name = "a" connect { sidecar_service {} } }`},
 		"no Docker checks":                                                          {"a.hcl", `check { name = "a" args = ["true"] docker_container_id = "b" }`},
 		"args: expected a command":                                                  {"a.hcl", `check { name = "a" args = "true" }`},
