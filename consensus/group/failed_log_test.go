@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -102,6 +103,33 @@ func TestLogFails(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The read fails in the goroutine that sends a pipeline's requests, which then cannot stop the goroutine that consumes the responses.
+func TestLeaderClosesAfterFailedRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logs, failed := make(map[string]*failingLog), make(chan error, 1)
+		c := newCluster(t, 3, []string{"g"}, func(cfg *group.Config) {
+			logs[cfg.ID] = &failingLog{Log: cfg.Log}
+			cfg.Log, cfg.Failed = logs[cfg.ID], func(err error) { failed <- err }
+		})
+		leader := c.put("g", "a=1")
+		c.waitConverged("g")
+		logs[leader.id].reads.Store(true)
+		<-failed
+		synctest.Sleep(time.Second)
+		closed := make(chan error, 1)
+		go func() { closed <- leader.groups["g"].Close(background) }()
+		select {
+		case err := <-closed:
+			if err != nil {
+				t.Errorf("close: %v", err)
+			}
+		case <-time.After(time.Minute):
+			t.Fatal("Close has not returned after a minute")
+		}
+		c.put("g", "b=1", c.without(leader)...)
+	})
 }
 
 // If the log cannot be read or written, Open fails with the log's error.

@@ -79,9 +79,23 @@ func (p *Pipeline) SetRoundTrip(rtt time.Duration) {
 // Consumer implements raft.AppendPipeline.
 func (p *Pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
 
-// Close implements raft.AppendPipeline.
+// Close implements raft.AppendPipeline. It queues an unsuccessful response, which stops Raft's consumer.
+//
+// Raft's sending goroutine normally stops the consumer itself. If its log fails, that goroutine exits through
+// runtime.Goexit and runs only its deferred Close, and Raft's shutdown would wait for the consumer forever.
 func (p *Pipeline) Close() error {
-	p.closing.Do(func() { close(p.closed) })
+	p.closing.Do(func() {
+		p.failed.Store(true)
+		close(p.closed)
+		last := &appendFuture{start: time.Now(), req: new(raft.AppendEntriesRequest), resp: new(raft.AppendEntriesResponse), err: raft.ErrPipelineShutdown}
+		for { // ends because a failed pipeline queues no further responses
+			select {
+			case p.answers <- last:
+				return
+			case <-p.answers: // makes room
+			}
+		}
+	})
 	return nil
 }
 
