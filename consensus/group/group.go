@@ -87,11 +87,12 @@ func Open(c Config) (*Group, error) {
 		return nil, fmt.Errorf("bootstrap the Raft group: %w", errors.Join(err, g.transport.Close()))
 	}
 	defer snapshots.release()
+	g.snapshots, g.startCommit = snapshots, readCommit(c.Dir) // checkedLog reads them as soon as Raft runs
 	if g.raft, err = g.newRaft(rc, snapshots); err != nil {
 		return nil, fmt.Errorf("start raft: %w", errors.Join(err, g.transport.Close()))
 	}
 	running.Store(g.raft)
-	g.snapshots, g.opened, g.startCommit, g.replayLock = snapshots, time.Now(), readCommit(c.Dir), make(chan struct{}, 1)
+	g.opened, g.replayLock = time.Now(), make(chan struct{}, 1)
 	g.restoredAsOf = commitSavedAt(c.Dir, g.opened)
 	g.leaderCtx.Store(newLeaderContext())
 	g.raft.RegisterObserver(raft.NewObserver(nil, false, g.observe))
