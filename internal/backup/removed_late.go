@@ -117,7 +117,7 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
 	}
 	if len(states) > 1 {
-		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), repeated, report)
+		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), repeated && r.opts.Wins != WinsBackup, report)
 	}
 	if err != nil || r.opts.DryRun {
 		return err
@@ -125,7 +125,8 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	return r.recordMerged(ctx, states...)
 }
 
-// mergeLateWrites writes the difference between baseline and merged. repeated is true if an earlier restore has done so.
+// mergeLateWrites writes the difference between baseline and merged. repeated is true if an earlier restore has done so,
+// and the keys still have its result. That restore has listed the keys that it skipped.
 func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], repeated bool, report *KeyspaceReport) error {
 	if r.opts.LateWrites { // otherwise run does this
 		finish := r.record(ctx)
@@ -150,11 +151,11 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 		if lateErr != nil || late.Key != key {
 			return true
 		}
-		if len(changes) == 0 && (repeated || !accumulates(want.Kind)) {
+		if len(changes) == 0 && !accumulates(want.Kind) {
 			return true
 		}
 		changed := have.Differs(&late, time.Now())
-		if changed {
+		if changed && !repeated {
 			skips.Add(key, r.changedReason(&late, &want))
 		}
 		return changed
@@ -170,7 +171,7 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 // changedReason explains why a key lacks the late writes that turn its baseline into merged.
 func (r *removedRestore) changedReason(baseline, merged *bulk.KeyState) undo.Reason {
 	const skipped = "it has a late write, but has changed since the removal; "
-	const unless = "unless the writer's log says \"moved this node's writes\" or an interrupted restore has applied it"
+	const unless = "unless the writer's log says \"moved this node's writes\" or an earlier restore has applied it"
 	before, wasCounter := counterValue(baseline)
 	after, isCounter := counterValue(merged)
 	if wasCounter && isCounter && before != after {

@@ -222,10 +222,13 @@ func TestRepeatedRestoreDoesNotListMergedAdd(t *testing.T) {
 	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
 		heal()
 		remover.do("keyspace restore ks")
-		if out := remover.expect("keyspace restore ks --wins missing", codeOK, "an earlier restore has merged").stderr; strings.Contains(out, "skipped \"") {
-			t.Errorf("got %s, want no key listed", out)
+		for range 2 {
+			if out := remover.expect("keyspace restore ks --wins missing", codeOK, "an earlier restore has merged").stderr; strings.Contains(out, `skipped "`) {
+				t.Errorf("got %s, want no key listed", out)
+			}
+			remover.do("counter add ks/n 5")
 		}
-		remover.takeCounter("111")
+		remover.takeCounter("121")
 	})
 }
 
