@@ -22,6 +22,7 @@ type Register struct {
 	final     Values // what the replicas may converge on
 	visible   Values // what some replica may have now; includes final
 	pending   Values // failed writes, which may take effect at any time
+	lost      Values // values that the client's node may have lost, and that other replicas may still have
 	inFlight  bool   // a change is not confirmed
 	rewritten bool   // a command's change is not confirmed
 	writes    int
@@ -30,9 +31,12 @@ type Register struct {
 // NewRegister returns the model of a key that does not exist.
 func NewRegister() *Register { return &Register{final: Values{Absent}, visible: Values{Absent}} }
 
-// Write records an acknowledged write at the client's usual node, which has the client's earlier writes.
+// Write records an acknowledged write at the client's usual node, which has the client's earlier writes unless it has lost them.
 func (r *Register) Write(value string) {
 	r.visible, r.final = r.visible.With(value), Values{value}
+	if value == Absent { // a delete removes only the values that its node has
+		r.final = r.final.With(r.lost...)
+	}
 	r.Touch()
 }
 
@@ -71,11 +75,17 @@ func (r *Register) Rewrite(effect func(v string) Values) {
 }
 
 // AllowLoss permits the loss of the changes that are not confirmed.
-func (r *Register) AllowLoss() { r.final = r.visible }
+func (r *Register) AllowLoss() {
+	r.final = r.visible
+	if r.inFlight {
+		r.lost = r.visible
+	}
+}
 
 // Confirm records that all replicas have the value.
 func (r *Register) Confirm(value string) {
 	r.final, r.visible, r.inFlight, r.rewritten = Values{value}, Values{value}, false, false
+	r.lost = nil
 }
 
 // Abandon records that each failed write has either taken effect, or never will.

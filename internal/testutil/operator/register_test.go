@@ -17,6 +17,7 @@ func TestRegister(t *testing.T) {
 		"abandon":   func(r *Register, _ string) { r.Abandon() },
 		"append":    func(r *Register, suffix string) { r.Rewrite(func(v string) Values { return Values{v + suffix} }) },
 	}
+	parse := func(values string) Values { return strings.Split(strings.ReplaceAll(values, "-", Absent), " ") }
 	// Each key starts with the confirmed value "a".
 	for _, c := range []struct{ name, events, final, visible string }{
 		{"a client's writes are ordered", "write=b write=c", "c", "a b c"},
@@ -34,6 +35,10 @@ func TestRegister(t *testing.T) {
 		{"an abandoned write may have arrived", "fail=b abandon", "a b", "a b"},
 		{"an abandoned write does not arrive late", "fail=b abandon confirm=a", "a", "a"},
 		{"only unconfirmed writes may be lost", "write=b confirm=b write=c lose", "b c", "b c"},
+		{"a delete may miss a write that its node has lost", "write=b lose write=c write=", "- a b", "- a b c"},
+		{"a put wins over a write that its node has lost", "write=b lose write=c", "c", "a b c"},
+		{"a delete after a confirmation is exact", "write=b lose confirm=b write=", "-", "- b"},
+		{"a node loses no confirmed write", "lose write=", "-", "- a"},
 	} {
 		r := NewRegister()
 		r.Confirm("a")
@@ -41,7 +46,7 @@ func TestRegister(t *testing.T) {
 			name, value, _ := strings.Cut(event, "=")
 			events[name](r, value)
 		}
-		if !slices.Equal(r.Final(), strings.Fields(c.final)) || !slices.Equal(r.Visible(), strings.Fields(c.visible)) {
+		if !slices.Equal(r.Final(), parse(c.final)) || !slices.Equal(r.Visible(), parse(c.visible)) {
 			t.Errorf("%s: got the final values %v of %v, want [%s] of [%s]", c.name, r.Final(), r.Visible(), c.final, c.visible)
 		}
 	}
