@@ -47,9 +47,6 @@ func (s *Step) size() int {
 	return n
 }
 
-// timely reports whether s has the author and the time of one write.
-func (s *Step) timely() bool { return s.Author.Node != "" && s.recordDelay <= lateMs }
-
 // A mergedStep is a step whose cells are being divided among the steps that have them too.
 type mergedStep struct {
 	Step
@@ -68,7 +65,7 @@ func merge(own, borrowed []Step, live []*crdt.Cell, atMs int64, keeps func(*Step
 	predate(borrowed, own, live, atMs)
 	var timely, untimely []*mergedStep
 	for _, s := range slices.Concat(own, anchored(borrowed, own, live, atMs)) {
-		if s.timely() {
+		if s.Timely() {
 			timely = append(timely, &mergedStep{Step: s})
 		} else {
 			untimely = append(untimely, &mergedStep{Step: s})
@@ -219,7 +216,7 @@ func divideRemoved(steps []*mergedStep, twins bool) map[crdt.Dot]*mergedStep {
 			if isNew {
 				s.after = append(s.after, first)
 			}
-			if twins && len(s.Added) == 0 && s.timely() && first.Author.Node != s.Author.Node {
+			if twins && len(s.Added) == 0 && s.Timely() && first.Author.Node != s.Author.Node {
 				if isNew {
 					first.twins = append(first.twins, s.Step)
 					first.twins[len(first.twins)-1].Removed = nil

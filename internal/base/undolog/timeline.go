@@ -32,6 +32,9 @@ type Step struct {
 // Reconciled reports whether s has come from anti-entropy, which omits the cells that were replaced meanwhile.
 func (s *Step) Reconciled() bool { return s.Author.Node == "" && s.Revision == 0 && !s.Unrecorded }
 
+// Timely reports whether s has the author and the time of one write. Any other step may hide writes that the log has missed.
+func (s *Step) Timely() bool { return s.Author.Node != "" && s.recordDelay <= lateMs }
+
 // Undated reports whether s is a delete that may have been made at any time from MadeMs to AtMs.
 func (s *Step) Undated() bool {
 	return len(s.Added) == 0 && s.Author.Node == "" && s.flags&flagUndated != 0

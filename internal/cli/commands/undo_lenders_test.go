@@ -269,6 +269,33 @@ func TestRepeatedUndoWithoutLender(t *testing.T) {
 	})
 }
 
+// The mistake arrives as a late op, which hides the missed value as anti-entropy would.
+func TestRepeatedUndoAfterLateOp(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+		s, writer := shell{bed, all[0]}, shell{bed, all[2]}
+		s.do("put ks/k v0")
+		nodetest.AwaitConverged(t, "ks", all...)
+		bed.cutOff("a3", "a1", "a2")
+		writer.m.Restart() // a node that has not synced yet pushes its first ops on every link
+		nodetest.Settle(2 * time.Minute)
+		writer.do("put ks/k good")
+		nodetest.Settle(2 * time.Minute) // the op expires
+		undo := "undo ks --since " + pause()
+		writer.do("put ks/k bad")
+		nodetest.Settle(5 * time.Second)
+		bed.cluster.Net.Heal()
+		bed.cutOff("a3", "a2") // otherwise a1 may get the write from a2, by anti-entropy
+		nodetest.Settle(30 * time.Second)
+		bed.heal(all)
+		s.do(undo)
+		writer.m.Stop()
+		nodetest.Settle(time.Minute)
+		s.expect(undo, codeOK, `skip +k .*an earlier undo`)
+		s.values("k=good")
+	})
+}
+
 // One side deletes by mistake what the other deletes on purpose.
 func TestUndoOfOneOfTwoDeletes(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {

@@ -25,7 +25,7 @@ type stepNotes struct {
 	selected                   bool  // some change is selected
 	afterRemoval               bool  // some change may be the restore of a removed keyspace
 	undated                    bool  // a late delete without a time has removed a value; see stepReader.step
-	indirect                   bool  // a selected change has come from anti-entropy, and so may hide values that were overwritten meanwhile
+	indirect                   bool  // a selected change has arrived late or by anti-entropy, and so may hide values that were overwritten meanwhile
 	startsForeign, endsForeign bool  // an undo that may have read another history has made the oldest selected change, and the newest
 	selectedMs                 int64 // the time of the newest selected change
 	atStart                    int   // see undo.Result, also for the other fields
@@ -76,7 +76,7 @@ func (r *stepReader) note(s *undolog.Step) (revert.Step, bool) {
 		foreign := step.ByUndo && r.undoer.mayHaveReadMore(s)
 		r.startsForeign, r.endsForeign = foreign, r.endsForeign || foreign && !r.selected
 		r.selected = true
-		r.selectedMs, r.indirect = max(r.selectedMs, s.AtMs), r.indirect || s.Reconciled()
+		r.selectedMs, r.indirect = max(r.selectedMs, s.AtMs), r.indirect || !s.Timely()
 	}
 	if step.Choice == revert.Selected && restores && !r.undoer.cancelsOut(s) {
 		r.restores++
