@@ -102,27 +102,45 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 		return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
 			"If it is gone permanently, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
 	}
+	// A full restore that keeps the keys of an earlier one has a different baseline for those than for the keys that it has just
+	// written. It only repeats the earlier merge, and leaves further replicas to --late-writes.
+	repeated := !r.opts.LateWrites && len(r.kept.Merged) > 0 && report.State == StateOccupied && r.opts.Wins == WinsMissing
 	var baseline, all []*original.Replica
 	states := []string{base.Name.State()} // the base is recorded first, because the others need it
 	for state, replica := range replicas {
-		all = append(all, replica)
-		if state == states[0] || r.opts.LateWrites && slices.Contains(r.kept.Merged, state) {
+		switch merged := slices.Contains(r.kept.Merged, state); {
+		case state == states[0] || r.opts.LateWrites && merged:
 			baseline = append(baseline, replica)
-		} else {
+		case repeated && !merged:
+			continue
+		default:
 			states = append(states, state)
 		}
+		all = append(all, replica)
 	}
-	repeated := len(replicas) > 1 && !slices.ContainsFunc(states, func(state string) bool { return !slices.Contains(r.kept.Merged, state) })
-	if repeated {
+	if len(replicas) > 1 && len(r.unmergedNodes()) == 0 {
 		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
 	}
 	if len(states) > 1 {
-		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), repeated && r.opts.Wins != WinsBackup, report)
+		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), repeated, report)
 	}
-	if err != nil || r.opts.DryRun {
+	if repeated {
+		r.warnOfUnmerged()
+	}
+	if err != nil || r.opts.DryRun || repeated {
 		return err
 	}
 	return r.recordMerged(ctx, states...)
+}
+
+// unmergedNodes returns the nodes that have kept a state which no restore has merged.
+func (r *removedRestore) unmergedNodes() (nodes []string) {
+	for _, f := range r.cellFiles() {
+		if !slices.Contains(r.kept.Merged, f.Name.State()) {
+			nodes = append(nodes, f.Node)
+		}
+	}
+	return nodes
 }
 
 // mergeLateWrites writes the difference between baseline and merged. repeated is true if an earlier restore has done so,
@@ -278,6 +296,14 @@ func (r *removedRestore) warnOfAbsent(nodes []string) {
 	nodes = slices.Concat(nodes, r.kept.Unreached, r.kept.Pending)
 	if len(nodes) > 0 {
 		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s",
+			nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
+	}
+}
+
+// warnOfUnmerged names the nodes whose writes a repeated restore omits.
+func (r *removedRestore) warnOfUnmerged() {
+	if nodes := r.unmergedNodes(); len(nodes) > 0 {
+		r.conn.Notef("warning: %s may have writes to %s that the earlier restore lacked; to add them, run %s before %s",
 			nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
 	}
 }

@@ -232,6 +232,39 @@ func TestRepeatedRestoreDoesNotListMergedAdd(t *testing.T) {
 	})
 }
 
+// The second restore finds a replica that the first has missed, and keeps the keys of the first.
+func TestRepeatedRestoreLeavesNewLateWrites(t *testing.T) {
+	for name, extra := range map[string]int{"same copy": 0, "newer copy": 5} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+				remover, early, late := shell{bed, all[0]}, shell{bed, all[1]}, shell{bed, all[2]}
+				remover.do("counter add ks/n 1", "counter add ks/m 1")
+				nodetest.AwaitConverged(t, "ks", all...)
+				nodetest.Settle(10 * time.Second) // until the initial syncs have ended
+				bed.cutOff("a2", "a1")
+				bed.cutOff("a3", "a1", "a2")
+				nodetest.Settle(time.Minute)
+				early.do("counter add ks/n 10", "counter add ks/m 10")
+				late.do("counter add ks/n 100", "counter add ks/m 100")
+				for i := range extra {
+					late.do(fmt.Sprintf("put ks/k%d v", i))
+				}
+				remover.do("keyspace rm ks")
+				bed.cluster.Net.Heal()
+				bed.cutOff("a3", "a1", "a2")
+				nodetest.Settle(time.Minute)
+				remover.do("keyspace restore ks", "counter add ks/m 1000")
+				bed.cluster.Net.Heal()
+				nodetest.Settle(time.Minute)
+				advice := advisedRestore(t, remover.expect("keyspace restore ks --wins missing", codeOK, "a3 may have writes"))
+				remover.expect(advice, codeOK, `skipped "m": .* from 11 to 111`)
+				remover.takeCounter("111")
+			})
+		})
+	}
+}
+
 // No dry run can list the skipped keys afterwards, because their replicas count as merged.
 func TestLateWritesListEverySkippedKey(t *testing.T) {
 	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
