@@ -416,7 +416,8 @@ func (m *Mesh) dialSeedAt(ctx context.Context, addr string) (*Link, seedAnswer) 
 		a.err = errors.New(addr + " does not accept the certificate of this node: " + describeDialError(err))
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		a.busy = true
-		a.err = errors.New(addr + " accepts connections but does not respond: the node is hung, or another program, such as a node's API, is listening there")
+		a.err = seedError(nil, addr+" accepts connections but does not respond: another program is listening there, or the node is hung",
+			"check that this is the node's mesh address, not its API address")
 	case errors.Is(err, errHello):
 		a.err = seedError(nil, addr+" is served by another program", "use the node's mesh address, not its API address")
 	default:

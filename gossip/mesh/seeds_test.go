@@ -86,7 +86,7 @@ func TestSeedProblems(t *testing.T) {
 		other := c.start("o", 10, func(c *Config) { c.Cluster = "other" })
 		good := c.start("a", 11, nil)
 		want := map[string]string{
-			silent.Addr().String(): "does not respond",
+			silent.Addr().String(): "mesh address, not its API address",
 			c.outsider().Addr(2):   "nothing listens there",
 			c.outsider().Addr(80):  "another program",
 			other.Addr():           "another cluster",
