@@ -163,8 +163,11 @@ func TestRestoreCombinesFullLog(t *testing.T) {
 				}
 				for range 2 {
 					got, _ := readLog(t, m, "")
-					slices.Sort(got)
-					if want := slices.Sorted(slices.Values(entries[len(entries)-c.kept:])); !slices.Equal(got, want) {
+					// The client's entries lie between the restore's updates, so only each source has a fixed order.
+					byClient := func(entry string) bool { return slices.Contains(entries[c.savedCap:], entry) }
+					saved := slices.DeleteFunc(slices.Clone(got), byClient)
+					got = append(saved, slices.DeleteFunc(got, func(entry string) bool { return !byClient(entry) })...)
+					if want := entries[len(entries)-c.kept:]; !slices.Equal(got, want) {
 						t.Fatalf("got the entries %q, want %q", got, want)
 					}
 					write(m)
