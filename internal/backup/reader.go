@@ -38,6 +38,8 @@ type Part struct {
 	maxToken uint64   // highest allocation token among the saved pool blocks
 
 	lastProvenance []byte // the records in the end frame, which include the summary
+
+	substitute iter.Seq2[[]client.Change, error] // if not nil, Changes yields it instead of the file's changes
 }
 
 // A position locates a frame in a file.
@@ -303,6 +305,9 @@ func (s *verifier) changes(body []byte) error {
 // Changes yields the keyspace's changes in the chunks in which they were written. The
 // caller may retain them. The iteration ends after the first error.
 func (p *Part) Changes() iter.Seq2[[]client.Change, error] {
+	if p.substitute != nil {
+		return p.substitute
+	}
 	return readFrames(p.r, p.changes, frameChanges, client.ReadChanges)
 }
 

@@ -24,8 +24,8 @@ type RemovedOptions struct {
 	// the name. Default: the one that was removed last.
 	Generation *uint64
 	Mode       client.Mode
-	// AllowStale accepts a copy that lacks writes which the keyspace had when it was removed, and with
-	// LateWrites, the absence of a replica that an earlier restore has merged.
+	// AllowStale accepts a copy that lacks writes which the keyspace had when it was removed, and
+	// the absence of a replica that an earlier restore has merged.
 	AllowStale bool
 	// NXKeys also restores the keys that SET NX has written with a TTL, which may be locks.
 	NXKeys bool
@@ -40,6 +40,7 @@ type removedRestore struct {
 	removed   *client.RemovedKeyspace
 	kept      original.Inventory
 	moveStart time.Time // when takeName began to take the name from a stub; zero if it has not
+	repeated  bool      // set by repeatMerge
 
 	// These fields are set by openCopy.
 	copy   *Restore
@@ -124,6 +125,11 @@ func (r *removedRestore) run(ctx context.Context) error {
 		report.add(KeyspaceReport{Name: r.name(), Mode: r.part.Keyspace.Mode, State: StateOccupied})
 		return r.addLateChanges(ctx, &report.Keyspaces[0])
 	}
+	closeFiles, err := r.repeatMerge(ctx)
+	if err != nil {
+		return err
+	}
+	defer closeFiles()
 	if err := r.restoreCopy(ctx); err != nil {
 		return err
 	}
@@ -136,7 +142,7 @@ func (r *removedRestore) run(ctx context.Context) error {
 	if r.removed.Mode == client.ModeEventual {
 		return r.addLateChanges(ctx, k)
 	}
-	err := r.addNXKeys(ctx, k)
+	err = r.addNXKeys(ctx, k)
 	report.Keys = k.Keys
 	return err
 }

@@ -100,15 +100,20 @@ func (r *removedRestore) inspect(ctx context.Context) error {
 	return json.Unmarshal(text, &r.kept)
 }
 
-// noteOthers names the removals that the user may have meant instead.
+// noteOthers names the removals that the user may have meant instead, or that may have the late writes.
 func (r *removedRestore) noteOthers(all []client.RemovedKeyspace) {
-	if r.opts.Generation != nil || r.opts.Mode != "" {
+	if !r.opts.LateWrites && (r.opts.Generation != nil || r.opts.Mode != "") {
 		return
 	}
 	all = slices.DeleteFunc(all, func(k client.RemovedKeyspace) bool {
-		return k.Mode == r.removed.Mode && k.Generation == r.removed.Generation
+		return k.Mode == r.removed.Mode && k.Generation == r.removed.Generation || r.opts.LateWrites && k.Mode != client.ModeEventual
 	})
 	for _, other := range all[:min(len(all), maxNamedRemovals)] {
+		if r.opts.LateWrites {
+			r.conn.Notef("%s: a node's late writes belong to the first removal that it has missed. This name was also removed at %s; if that keyspace was restored too, %s adds its late writes",
+				other.Name, display.Timestamp(other.At), restoreCommand(&other, " --late-writes"))
+			continue
+		}
 		r.conn.Notef("%s: this restores the keyspace that was removed at %s. Another one with this name was removed at %s; %s restores that",
 			other.Name, display.Timestamp(r.removed.At), display.Timestamp(other.At), restoreCommand(&other, ""))
 	}

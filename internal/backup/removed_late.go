@@ -1,15 +1,12 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -19,7 +16,6 @@ import (
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/model/undo"
-	"github.com/meshkv/meshkv/keyspace"
 )
 
 // A *late write* is a write to an eventual keyspace that some replica had, but the copy lacks.
@@ -84,68 +80,57 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	case r.opts.LateWrites && (t.Absent || t.Strong != nil):
 		return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("%s has not been restored; run %s, which includes the late writes", t.Name(), r.command(""))}
 	}
-	base, ok := r.chooseBase()
-	if !ok {
-		r.warnOfAbsent(nil)
+	if r.repeated {
+		if nodes := r.unmergedNodes(); len(nodes) > 0 {
+			r.conn.Notef("warning: %s may have writes to %s that the earlier restore lacked; to add them, run %s before %s",
+				nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
+		}
 		return nil
 	}
-	var absent []string
-	var replicas map[string]*original.Replica
-	if slices.ContainsFunc(r.cellFiles(), func(f original.File) bool { return f.Name.State() != base.Name.State() }) {
-		var closeFiles func()
-		replicas, absent, closeFiles = r.openReplicas(ctx, base)
-		defer closeFiles()
-	}
-	r.warnOfAbsent(absent)
-	missing := func(state string) bool { return state != base.Name.State() && replicas[state] == nil }
-	if r.opts.LateWrites && !r.opts.AllowStale && slices.ContainsFunc(r.kept.Merged, missing) {
-		return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
-			"If it is gone permanently, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
-	}
-	// A full restore that keeps the keys of an earlier one has a different baseline for those than for the keys that it has just
-	// written. It only repeats the earlier merge, and leaves further replicas to --late-writes.
-	repeated := !r.opts.LateWrites && len(r.kept.Merged) > 0 && report.State == StateOccupied && r.opts.Wins == WinsMissing
-	var baseline, all []*original.Replica
-	states := []string{base.Name.State()} // the base is recorded first, because the others need it
-	for state, replica := range replicas {
-		switch merged := slices.Contains(r.kept.Merged, state); {
-		case state == states[0] || r.opts.LateWrites && merged:
-			baseline = append(baseline, replica)
-		case repeated && !merged:
-			continue
-		default:
-			states = append(states, state)
-		}
-		all = append(all, replica)
-	}
-	if len(replicas) > 1 && len(r.unmergedNodes()) == 0 {
-		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
-	}
-	if len(states) > 1 {
-		err = r.mergeLateWrites(ctx, t, mergedKeys(baseline), mergedKeys(all), repeated, report)
-	}
-	if repeated {
-		r.warnOfUnmerged()
-	}
-	if err != nil || r.opts.DryRun || repeated {
+	set, err := r.openReplicaSet(ctx, r.opts.LateWrites)
+	if err != nil || set.base == "" {
 		return err
 	}
-	return r.recordMerged(ctx, states...)
-}
-
-// unmergedNodes returns the nodes that have kept a state which no restore has merged.
-func (r *removedRestore) unmergedNodes() (nodes []string) {
-	for _, f := range r.cellFiles() {
-		if !slices.Contains(r.kept.Merged, f.Name.State()) {
-			nodes = append(nodes, f.Node)
-		}
+	defer set.close()
+	if len(set.further) > 0 {
+		err = r.mergeLateWrites(ctx, t, mergedKeys(set.baseline), mergedKeys(set.all), report)
+	} else if len(set.all) > 1 {
+		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
 	}
-	return nodes
+	if err != nil || r.opts.DryRun {
+		return err
+	}
+	return r.recordMerged(ctx, slices.Insert(set.further, 0, set.base)...) // the others need the base
 }
 
-// mergeLateWrites writes the difference between baseline and merged. repeated is true if an earlier restore has done so,
-// and the keys still have its result. That restore has listed the keys that it skipped.
-func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], repeated bool, report *KeyspaceReport) error {
+// repeatMerge makes a restore that follows an earlier one write the merge that the earlier one has recorded, instead of the
+// copy. The keys that it writes and those that it keeps then have the same baseline, which --late-writes relies on.
+func (r *removedRestore) repeatMerge(ctx context.Context) (closeFiles func(), err error) {
+	if len(r.kept.Merged) == 0 {
+		return func() {}, nil
+	}
+	t, err := r.conn.Open(ctx, r.name())
+	if err == nil && !t.Absent {
+		err = r.checkWins(ctx, t)
+	}
+	if errors.Is(err, client.ErrConflict) { // restoreCopy refuses or skips the keyspace
+		return func() {}, nil
+	} else if err != nil {
+		return nil, err
+	}
+	set, err := r.openReplicaSet(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	r.repeated = true
+	if len(set.baseline) > 0 {
+		r.part.substitute = mergedChanges(set.baseline)
+	}
+	return set.close, nil
+}
+
+// mergeLateWrites writes the difference between baseline and merged.
+func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, baseline, merged iter.Seq2[bulk.KeyState, error], report *KeyspaceReport) error {
 	if r.opts.LateWrites { // otherwise run does this
 		finish := r.record(ctx)
 		defer finish()
@@ -173,7 +158,7 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 			return true
 		}
 		changed := have.Differs(&late, time.Now())
-		if changed && !repeated {
+		if changed {
 			skips.Add(key, r.changedReason(&late, &want))
 		}
 		return changed
@@ -188,14 +173,18 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 
 // changedReason explains why a key lacks the late writes that turn its baseline into merged.
 func (r *removedRestore) changedReason(baseline, merged *bulk.KeyState) undo.Reason {
-	const skipped = "it has a late write, but has changed since the removal; "
-	const unless = "unless the writer's log says \"moved this node's writes\" or an earlier restore has applied it"
+	const skipped = "it has a late write, but has changed since the removal"
 	before, wasCounter := counterValue(baseline)
 	after, isCounter := counterValue(merged)
-	if wasCounter && isCounter && before != after {
-		return undo.Reason(fmt.Sprintf("%sthe write takes the counter from %d to %d, so add the difference, %s", skipped, before, after, unless))
+	if !wasCounter || !isCounter || before == after { // a node moves no removals, so its log proves nothing here
+		return undo.Reason(skipped + ", so it may lack that write; to compare, run " + restoreCommand(r.removed, " --as NAME"))
 	}
-	return undo.Reason(skipped + "to read that write, run " + restoreCommand(r.removed, " --as NAME") + ". The key lacks it, " + unless)
+	reason := fmt.Sprintf("%s; the write takes the counter from %d to %d, so add the difference, "+
+		"unless the writer's log says \"moved this node's writes\" or an earlier restore has applied it", skipped, before, after)
+	if r.opts.Wins == WinsMissing { // the copy's restore may have advised that
+		reason += ". The value that --as NAME restores includes the difference"
+	}
+	return undo.Reason(reason)
 }
 
 // counterValue returns the value of a counter, or 0 for a missing key. ok is false for any other key.
@@ -210,142 +199,6 @@ func counterValue(k *bulk.KeyState) (n int64, ok bool) {
 // although it has the merged value, because a client has made an equal write.
 func accumulates(kind client.Type) bool {
 	return kind == client.TypeCounter || kind == client.TypeBounded || kind == client.TypeLog
-}
-
-// cellFiles returns the files of cells, first those with all cells, and of these first the most recent.
-func (r *removedRestore) cellFiles() []original.File {
-	files := slices.DeleteFunc(slices.Clone(r.kept.Files), func(f original.File) bool { return f.Name.State() == "" })
-	rank := func(f original.File) uint64 {
-		if !f.Name.Whole() {
-			return 0
-		}
-		return f.Writes + 1
-	}
-	slices.SortStableFunc(files, func(a, b original.File) int { return cmp.Compare(rank(b), rank(a)) })
-	return files
-}
-
-// chooseBase returns a file with all cells whose writes the target has got. If there is none, it warns.
-func (r *removedRestore) chooseBase() (original.File, bool) {
-	files, writes := r.cellFiles(), r.writes
-	whole := slices.DeleteFunc(slices.Clone(files), func(f original.File) bool { return !f.Name.Whole() || f.Saving })
-	if r.opts.LateWrites {
-		if i := slices.IndexFunc(whole, func(f original.File) bool { return slices.Contains(r.kept.Merged, f.Name.State()) }); i >= 0 {
-			return whole[i], true
-		}
-		// Version 0.5 records no restore. It has had at least the writes of the oldest current replica.
-		for _, f := range r.kept.Files {
-			if (f.Name == original.Copy || f.Name.Whole()) && !f.Saving && f.Writes >= r.removed.Writes {
-				writes = min(writes, f.Writes)
-			}
-		}
-	}
-	if i := slices.IndexFunc(whole, func(f original.File) bool { return f.Writes == writes }); i >= 0 {
-		return whole[i], true
-	}
-	r.warnOfUnmergeable(files, writes)
-	return original.File{}, false
-}
-
-// openReplicas fetches the files of cells, one for each state that a replica had. It returns none if it
-// cannot read base, and names the nodes whose files it omits.
-func (r *removedRestore) openReplicas(ctx context.Context, base original.File) (byState map[string]*original.Replica, absent []string, closeFiles func()) {
-	defer r.conn.ShowProgress("")
-	var open []*os.File
-	closeFiles = func() {
-		for _, f := range open {
-			f.Close()
-		}
-	}
-
-	// Of the files with one state, one with all cells is needed at most, and late cells suffice otherwise.
-	files, baseState := r.cellFiles(), base.Name.State()
-	byState = make(map[string]*original.Replica)
-	stale := true
-	for _, f := range files {
-		state := f.Name.State()
-		if byState[state] != nil || state == baseState && !f.Name.Whole() {
-			continue
-		}
-		if f.Saving || stale && !f.Name.Whole() { // late cells are relative to writes that a stale replica lacks
-			absent = append(absent, f.Node)
-			continue
-		}
-		contents, err := r.input(ctx, f).Open()
-		var replica *original.Replica
-		if err == nil {
-			open = append(open, contents)
-			replica, err = original.ReadCells(contents)
-		}
-		if err != nil {
-			r.conn.Notef("warning: cannot read the writes that %s has kept: %s", f.Node, display.Printable(err.Error()))
-			absent = append(absent, f.Node)
-			continue
-		}
-		byState[state] = replica
-		stale = stale && f.Writes < r.removed.Writes
-	}
-	if byState[baseState] == nil {
-		return nil, absent, closeFiles
-	}
-	return byState, absent, closeFiles
-}
-
-// warnOfAbsent names the given nodes, and those that have not listed their files.
-func (r *removedRestore) warnOfAbsent(nodes []string) {
-	nodes = slices.Concat(nodes, r.kept.Unreached, r.kept.Pending)
-	if len(nodes) > 0 {
-		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s",
-			nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
-	}
-}
-
-// warnOfUnmerged names the nodes whose writes a repeated restore omits.
-func (r *removedRestore) warnOfUnmerged() {
-	if nodes := r.unmergedNodes(); len(nodes) > 0 {
-		r.conn.Notef("warning: %s may have writes to %s that the earlier restore lacked; to add them, run %s before %s",
-			nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
-	}
-}
-
-// warnOfUnmergeable names the nodes with files of cells, if the copy comes without its own.
-func (r *removedRestore) warnOfUnmergeable(files []original.File, writes uint64) {
-	var nodes []string
-	for _, f := range files {
-		if !f.Name.Whole() || f.Writes != writes {
-			nodes = append(nodes, f.Node)
-		}
-	}
-	if len(nodes) > 0 {
-		r.conn.Notef("warning: %s may have writes to %s that cannot be merged, because the node with the best copy runs version 0.5 or was short of space", nodeList(nodes), r.removed.Name)
-	}
-}
-
-func nodeList(nodes []string) string {
-	const maxNamed = 10
-	slices.Sort(nodes)
-	nodes = slices.Compact(nodes)
-	list := strings.Join(nodes[:min(len(nodes), maxNamed)], ", ")
-	if len(nodes) > maxNamed {
-		list += fmt.Sprintf(" and %d more nodes", len(nodes)-maxNamed)
-	}
-	return list
-}
-
-// mergedKeys yields the keys that the replicas have together.
-func mergedKeys(replicas []*original.Replica) iter.Seq2[bulk.KeyState, error] {
-	merged, nowMs := original.Merge(replicas), time.Now().UnixMilli()
-	return bulk.GroupByKey(func(yield func([]client.Change, error) bool) {
-		for cells, err := range merged {
-			var changes []client.Change
-			if err == nil {
-				changes, err = keyspace.Undo{}.Changes(cells, nowMs)
-			}
-			if !yield(changes, err) {
-				return
-			}
-		}
-	})
 }
 
 // errStopped ends a comparison whose reader has stopped.

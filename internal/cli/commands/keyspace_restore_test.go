@@ -223,12 +223,40 @@ func TestRepeatedRestoreDoesNotListMergedAdd(t *testing.T) {
 		heal()
 		remover.do("keyspace restore ks")
 		for range 2 {
-			if out := remover.expect("keyspace restore ks --wins missing", codeOK, "an earlier restore has merged").stderr; strings.Contains(out, `skipped "`) {
+			if out := remover.expect("keyspace restore ks --wins missing", codeOK, "left unchanged").stderr; strings.Contains(out, `skipped "`) {
 				t.Errorf("got %s, want no key listed", out)
 			}
 			remover.do("counter add ks/n 5")
 		}
 		remover.takeCounter("121")
+	})
+}
+
+// Clients have reverted late writes by hand, so those keys have the values of the copy again.
+func TestRepeatedRestoreKeepsRevertedKeys(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		heal()
+		remover.do("keyspace restore ks", "counter add ks/n -- -10", "put ks/mine old", "put ks/deleted old", "del ks/changed", "del ks/new")
+		remover.do("keyspace restore ks --wins missing")
+		remover.takeCounter("101")
+		remover.values("changed=late deleted=old mine=old new=late theirs=newer")
+	})
+}
+
+func TestRepeatedRestoreNeedsEveryMergedReplica(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
+		heal()
+		remover.do("keyspace restore ks", "del ks/n")
+		remover.bed.cluster.Net.Isolate(cutOff.m.Name())
+		nodetest.Settle(time.Minute)
+		remover.expect("keyspace restore ks", codeConflict, "--wins")
+		for _, wins := range []string{"missing", "backup --yes"} {
+			remover.expect("keyspace restore ks --wins "+wins, codeUnavailable, "(?s)"+cutOff.m.Name()+".*--allow-stale, which omits")
+		}
+		heal()
+		remover.do("put ks/mine since", "keyspace restore ks --wins backup --yes")
+		remover.takeCounter("111")
+		remover.values("changed=late mine=late new=late theirs=newer")
 	})
 }
 
@@ -248,7 +276,7 @@ func TestRepeatedRestoreLeavesNewLateWrites(t *testing.T) {
 				early.do("counter add ks/n 10", "counter add ks/m 10")
 				late.do("counter add ks/n 100", "counter add ks/m 100")
 				for i := range extra {
-					late.do(fmt.Sprintf("put ks/k%d v", i))
+					late.do(fmt.Sprintf("counter add ks/c%d 100", i))
 				}
 				remover.do("keyspace rm ks")
 				bed.cluster.Net.Heal()
@@ -258,11 +286,42 @@ func TestRepeatedRestoreLeavesNewLateWrites(t *testing.T) {
 				bed.cluster.Net.Heal()
 				nodetest.Settle(time.Minute)
 				advice := advisedRestore(t, remover.expect("keyspace restore ks --wins missing", codeOK, "a3 may have writes"))
-				remover.expect(advice, codeOK, `skipped "m": .* from 11 to 111`)
+				if out := remover.expect(advice, codeOK, `skipped "m": .* from 11 to 111`).stderr; strings.Count(out, `skipped "`) != 1 {
+					t.Errorf("got %s, want one key listed", out)
+				}
+				for i := range extra {
+					remover.expect(fmt.Sprint("counter get ks/c", i), codeOK, "^100\n")
+				}
 				remover.takeCounter("111")
 			})
 		})
 	}
+}
+
+func TestLateWritesOfEarlierRemoval(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		remover.do("keyspace restore ks", "keyspace rm ks")
+		advice := advisedRestore(t, remover.expect("keyspace restore ks", codeOK, "may have writes"))
+		heal()
+		remover.do(advisedRestore(t, remover.expect(advice, codeOK, "the first removal that it has missed")))
+		remover.takeCounter("111")
+		remover.values("changed=late mine=late new=late theirs=newer")
+	})
+}
+
+// The restore advises adding both the counter's value and its late write, so it must say that the first includes the second.
+func TestAdviceForRecreatedCounterWithLateAdd(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		remover.do("counter add ks/n 1", "put ks/mine since")
+		heal()
+		want := `(?s)skipped "mine": [^\n]*may lack that write.*skipped "n": [^\n]*--as NAME restores includes the difference`
+		if strings.HasSuffix(t.Name(), "keeper") { // its copy has the late writes
+			want = `skipped "n": it has not reached the saved value`
+		}
+		remover.expect("keyspace restore ks --wins missing", codeOK, want)
+		remover.do("keyspace restore ks --as old")
+		remover.expect("counter get old/n", codeOK, "^111\n")
+	})
 }
 
 // No dry run can list the skipped keys afterwards, because their replicas count as merged.

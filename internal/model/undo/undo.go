@@ -148,7 +148,7 @@ type Key struct {
 	Key    string
 	Action Action
 	Reason Reason // only for Skip
-	// Indirect is true if no history has some of the selected writes, but only their outcome. The earlier value may then be outdated.
+	// Indirect is true if some of the selected writes have reached no history in time. The earlier value may then be outdated.
 	Indirect bool
 	// Current and Then describe the values for people, in one short line each.
 	Current, Then string

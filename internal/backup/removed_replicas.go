@@ -1,0 +1,210 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/original"
+	"github.com/meshkv/meshkv/internal/base/usererr"
+	"github.com/meshkv/meshkv/internal/format/display"
+	"github.com/meshkv/meshkv/keyspace"
+)
+
+// A replicaSet holds the cells that the nodes have kept of a removed keyspace. It has no replicas if all nodes had the same state.
+type replicaSet struct {
+	base     string              // the state that chooseBase has found, if any
+	further  []string            // the states that are not in baseline
+	baseline []*original.Replica // those whose writes the target has got
+	all      []*original.Replica
+	close    func()
+}
+
+// openReplicaSet fetches the cells, and warns of the nodes that it lacks. If earlier is set, the baseline is what
+// earlier restores have merged. Otherwise it is the copy.
+func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (replicaSet, error) {
+	set := replicaSet{close: func() {}}
+	var absent []string
+	var replicas map[string]*original.Replica
+	if base, ok := r.chooseBase(earlier); ok {
+		set.base = base.Name.State()
+		if slices.ContainsFunc(r.cellFiles(), func(f original.File) bool { return f.Name.State() != set.base }) {
+			replicas, absent, set.close = r.openReplicas(ctx, base)
+		}
+	}
+	r.warnOfAbsent(absent)
+	missing := func(state string) bool { return state != set.base && replicas[state] == nil }
+	if earlier && !r.opts.AllowStale && slices.ContainsFunc(r.kept.Merged, missing) {
+		set.close()
+		return replicaSet{}, r.errMergedIsAbsent()
+	}
+	for state, replica := range replicas {
+		set.all = append(set.all, replica)
+		if state == set.base || earlier && slices.Contains(r.kept.Merged, state) {
+			set.baseline = append(set.baseline, replica)
+		} else {
+			set.further = append(set.further, state)
+		}
+	}
+	return set, nil
+}
+
+func (r *removedRestore) errMergedIsAbsent() error {
+	effect := "omits those writes"
+	if r.opts.LateWrites {
+		effect = "may repeat those writes and so bring deleted keys back"
+	}
+	return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
+		"If it is gone permanently, use %s, which %s", r.removed.Name, r.opts.Names.AllowStale, effect)}
+}
+
+// cellFiles returns the files of cells, first those with all cells, and of these first the most recent.
+func (r *removedRestore) cellFiles() []original.File {
+	files := slices.DeleteFunc(slices.Clone(r.kept.Files), func(f original.File) bool { return f.Name.State() == "" })
+	rank := func(f original.File) uint64 {
+		if !f.Name.Whole() {
+			return 0
+		}
+		return f.Writes + 1
+	}
+	slices.SortStableFunc(files, func(a, b original.File) int { return cmp.Compare(rank(b), rank(a)) })
+	return files
+}
+
+// unmergedNodes returns the nodes that have kept a state which no restore has merged.
+func (r *removedRestore) unmergedNodes() (nodes []string) {
+	for _, f := range r.cellFiles() {
+		if !slices.Contains(r.kept.Merged, f.Name.State()) {
+			nodes = append(nodes, f.Node)
+		}
+	}
+	return nodes
+}
+
+// chooseBase returns a file with all cells whose writes the target has got, from the copy or from an earlier restore.
+// If there is none, it warns.
+func (r *removedRestore) chooseBase(earlier bool) (original.File, bool) {
+	files, writes := r.cellFiles(), r.writes
+	whole := slices.DeleteFunc(slices.Clone(files), func(f original.File) bool { return !f.Name.Whole() || f.Saving })
+	if earlier {
+		if i := slices.IndexFunc(whole, func(f original.File) bool { return slices.Contains(r.kept.Merged, f.Name.State()) }); i >= 0 {
+			return whole[i], true
+		}
+		// Version 0.5 records no restore. It has had at least the writes of the oldest current replica.
+		for _, f := range r.kept.Files {
+			if (f.Name == original.Copy || f.Name.Whole()) && !f.Saving && f.Writes >= r.removed.Writes {
+				writes = min(writes, f.Writes)
+			}
+		}
+	}
+	if i := slices.IndexFunc(whole, func(f original.File) bool { return f.Writes == writes }); i >= 0 {
+		return whole[i], true
+	}
+	r.warnOfUnmergeable(files, writes)
+	return original.File{}, false
+}
+
+// openReplicas fetches the files of cells, one for each state that a replica had. It returns none if it
+// cannot read base, and names the nodes whose files it omits.
+func (r *removedRestore) openReplicas(ctx context.Context, base original.File) (byState map[string]*original.Replica, absent []string, closeFiles func()) {
+	defer r.conn.ShowProgress("")
+	var open []*os.File
+	closeFiles = func() {
+		for _, f := range open {
+			f.Close()
+		}
+	}
+
+	// Of the files with one state, one with all cells is needed at most, and late cells suffice otherwise.
+	files, baseState := r.cellFiles(), base.Name.State()
+	byState = make(map[string]*original.Replica)
+	stale := true
+	for _, f := range files {
+		state := f.Name.State()
+		if byState[state] != nil || state == baseState && !f.Name.Whole() {
+			continue
+		}
+		if f.Saving || stale && !f.Name.Whole() { // late cells are relative to writes that a stale replica lacks
+			absent = append(absent, f.Node)
+			continue
+		}
+		contents, err := r.input(ctx, f).Open()
+		var replica *original.Replica
+		if err == nil {
+			open = append(open, contents)
+			replica, err = original.ReadCells(contents)
+		}
+		if err != nil {
+			r.conn.Notef("warning: cannot read the writes that %s has kept: %s", f.Node, display.Printable(err.Error()))
+			absent = append(absent, f.Node)
+			continue
+		}
+		byState[state] = replica
+		stale = stale && f.Writes < r.removed.Writes
+	}
+	if byState[baseState] == nil {
+		return nil, absent, closeFiles
+	}
+	return byState, absent, closeFiles
+}
+
+// warnOfAbsent names the given nodes, and those that have not listed their files.
+func (r *removedRestore) warnOfAbsent(nodes []string) {
+	nodes = slices.Concat(nodes, r.kept.Unreached, r.kept.Pending)
+	if len(nodes) > 0 {
+		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s",
+			nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
+	}
+}
+
+// warnOfUnmergeable names the nodes with files of cells, if the copy comes without its own.
+func (r *removedRestore) warnOfUnmergeable(files []original.File, writes uint64) {
+	var nodes []string
+	for _, f := range files {
+		if !f.Name.Whole() || f.Writes != writes {
+			nodes = append(nodes, f.Node)
+		}
+	}
+	if len(nodes) > 0 {
+		r.conn.Notef("warning: %s may have writes to %s that cannot be merged, because the node with the best copy runs version 0.5 or was short of space", nodeList(nodes), r.removed.Name)
+	}
+}
+
+func nodeList(nodes []string) string {
+	const maxNamed = 10
+	slices.Sort(nodes)
+	nodes = slices.Compact(nodes)
+	list := strings.Join(nodes[:min(len(nodes), maxNamed)], ", ")
+	if len(nodes) > maxNamed {
+		list += fmt.Sprintf(" and %d more nodes", len(nodes)-maxNamed)
+	}
+	return list
+}
+
+// mergedKeys yields the keys that the replicas have together.
+func mergedKeys(replicas []*original.Replica) iter.Seq2[bulk.KeyState, error] {
+	return bulk.GroupByKey(mergedChanges(replicas))
+}
+
+// mergedChanges yields the changes that create those keys.
+func mergedChanges(replicas []*original.Replica) iter.Seq2[[]client.Change, error] {
+	merged, nowMs := original.Merge(replicas), time.Now().UnixMilli()
+	return func(yield func([]client.Change, error) bool) {
+		for cells, err := range merged {
+			var changes []client.Change
+			if err == nil {
+				changes, err = keyspace.Undo{}.Changes(cells, nowMs)
+			}
+			if !yield(changes, err) {
+				return
+			}
+		}
+	}
+}
