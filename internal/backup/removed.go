@@ -39,8 +39,8 @@ type removedRestore struct {
 	opts      RemovedOptions
 	removed   *client.RemovedKeyspace
 	kept      original.Inventory
-	moveStart time.Time // when takeName began to take the name from a stub; zero if it has not
-	repeated  bool      // set by repeatMerge
+	moveStart time.Time   // when takeName began to take the name from a stub; zero if it has not
+	earlier   *replicaSet // set by repeatMerge if this restore repeats an earlier one
 
 	// These fields are set by openCopy.
 	copy   *Restore
@@ -125,11 +125,12 @@ func (r *removedRestore) run(ctx context.Context) error {
 		report.add(KeyspaceReport{Name: r.name(), Mode: r.part.Keyspace.Mode, State: StateOccupied})
 		return r.addLateChanges(ctx, &report.Keyspaces[0])
 	}
-	closeFiles, err := r.repeatMerge(ctx)
-	if err != nil {
+	if err := r.repeatMerge(ctx); err != nil {
 		return err
 	}
-	defer closeFiles()
+	if r.earlier != nil {
+		defer r.earlier.close()
+	}
 	if err := r.restoreCopy(ctx); err != nil {
 		return err
 	}
@@ -142,7 +143,7 @@ func (r *removedRestore) run(ctx context.Context) error {
 	if r.removed.Mode == client.ModeEventual {
 		return r.addLateChanges(ctx, k)
 	}
-	err = r.addNXKeys(ctx, k)
+	err := r.addNXKeys(ctx, k)
 	report.Keys = k.Keys
 	return err
 }

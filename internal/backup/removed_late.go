@@ -80,18 +80,16 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	case r.opts.LateWrites && (t.Absent || t.Strong != nil):
 		return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("%s has not been restored; run %s, which includes the late writes", t.Name(), r.command(""))}
 	}
-	if r.repeated {
-		if nodes := r.unmergedNodes(); len(nodes) > 0 {
-			r.conn.Notef("warning: %s may have writes to %s that the earlier restore lacked; to add them, run %s before %s",
-				nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
+	set := r.earlier
+	if set == nil {
+		if set, err = r.openReplicaSet(ctx, r.opts.LateWrites); err != nil {
+			return err
 		}
+		defer set.close()
+	}
+	if set.base == "" {
 		return nil
 	}
-	set, err := r.openReplicaSet(ctx, r.opts.LateWrites)
-	if err != nil || set.base == "" {
-		return err
-	}
-	defer set.close()
 	if len(set.further) > 0 {
 		err = r.mergeLateWrites(ctx, t, mergedKeys(set.baseline), mergedKeys(set.all), report)
 	} else if len(set.all) > 1 {
@@ -104,29 +102,24 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 }
 
 // repeatMerge makes a restore that follows an earlier one write the merge that the earlier one has recorded, instead of the
-// copy. The keys that it writes and those that it keeps then have the same baseline, which --late-writes relies on.
-func (r *removedRestore) repeatMerge(ctx context.Context) (closeFiles func(), err error) {
+// copy. The keys that it writes and those that it keeps then have the same baseline for addLateWrites.
+func (r *removedRestore) repeatMerge(ctx context.Context) error {
 	if len(r.kept.Merged) == 0 {
-		return func() {}, nil
+		return nil
 	}
 	t, err := r.conn.Open(ctx, r.name())
 	if err == nil && !t.Absent {
 		err = r.checkWins(ctx, t)
 	}
 	if errors.Is(err, client.ErrConflict) { // restoreCopy refuses or skips the keyspace
-		return func() {}, nil
+		return nil
 	} else if err != nil {
-		return nil, err
+		return err
 	}
-	set, err := r.openReplicaSet(ctx, true)
-	if err != nil {
-		return nil, err
+	if r.earlier, err = r.openReplicaSet(ctx, true); err == nil && len(r.earlier.baseline) > 0 {
+		r.part.substitute = mergedChanges(r.earlier.baseline)
 	}
-	r.repeated = true
-	if len(set.baseline) > 0 {
-		r.part.substitute = mergedChanges(set.baseline)
-	}
-	return set.close, nil
+	return err
 }
 
 // mergeLateWrites writes the difference between baseline and merged.

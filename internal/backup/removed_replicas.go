@@ -29,21 +29,29 @@ type replicaSet struct {
 
 // openReplicaSet fetches the cells, and warns of the nodes that it lacks. If earlier is set, the baseline is what
 // earlier restores have merged. Otherwise it is the copy.
-func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (replicaSet, error) {
-	set := replicaSet{close: func() {}}
+func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (*replicaSet, error) {
+	set := &replicaSet{close: func() {}}
 	var absent []string
 	var replicas map[string]*original.Replica
-	if base, ok := r.chooseBase(earlier); ok {
+	base, ok := r.chooseBase(earlier)
+	if ok {
 		set.base = base.Name.State()
-		if slices.ContainsFunc(r.cellFiles(), func(f original.File) bool { return f.Name.State() != set.base }) {
-			replicas, absent, set.close = r.openReplicas(ctx, base)
-		}
 	}
+	diverged := ok && slices.ContainsFunc(r.cellFiles(), func(f original.File) bool { return f.Name.State() != set.base })
+	if diverged {
+		replicas, absent, set.close = r.openReplicas(ctx, base)
+	}
+	missing := func(state string) bool { return replicas[state] == nil && (diverged || state != set.base) }
+	incomplete := earlier && slices.ContainsFunc(r.kept.Merged, missing)
 	r.warnOfAbsent(absent)
-	missing := func(state string) bool { return state != set.base && replicas[state] == nil }
-	if earlier && !r.opts.AllowStale && slices.ContainsFunc(r.kept.Merged, missing) {
+	switch {
+	case incomplete && !r.opts.AllowStale:
 		set.close()
-		return replicaSet{}, r.errMergedIsAbsent()
+		return nil, &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
+			"If it is gone permanently, use %s, which may omit or repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
+	case incomplete && !r.opts.LateWrites:
+		r.conn.Notef("warning: this restore omits the writes that an earlier one has merged from an unreachable node, and --late-writes does not add those again; if that node returns, %s has them",
+			restoreCommand(r.removed, " --as NAME"))
 	}
 	for state, replica := range replicas {
 		set.all = append(set.all, replica)
@@ -54,15 +62,6 @@ func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (repl
 		}
 	}
 	return set, nil
-}
-
-func (r *removedRestore) errMergedIsAbsent() error {
-	effect := "omits those writes"
-	if r.opts.LateWrites {
-		effect = "may repeat those writes and so bring deleted keys back"
-	}
-	return &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
-		"If it is gone permanently, use %s, which %s", r.removed.Name, r.opts.Names.AllowStale, effect)}
 }
 
 // cellFiles returns the files of cells, first those with all cells, and of these first the most recent.
@@ -76,16 +75,6 @@ func (r *removedRestore) cellFiles() []original.File {
 	}
 	slices.SortStableFunc(files, func(a, b original.File) int { return cmp.Compare(rank(b), rank(a)) })
 	return files
-}
-
-// unmergedNodes returns the nodes that have kept a state which no restore has merged.
-func (r *removedRestore) unmergedNodes() (nodes []string) {
-	for _, f := range r.cellFiles() {
-		if !slices.Contains(r.kept.Merged, f.Name.State()) {
-			nodes = append(nodes, f.Node)
-		}
-	}
-	return nodes
 }
 
 // chooseBase returns a file with all cells whose writes the target has got, from the copy or from an earlier restore.

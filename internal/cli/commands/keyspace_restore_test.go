@@ -251,17 +251,39 @@ func TestRepeatedRestoreNeedsEveryMergedReplica(t *testing.T) {
 		nodetest.Settle(time.Minute)
 		remover.expect("keyspace restore ks", codeConflict, "--wins")
 		for _, wins := range []string{"missing", "backup --yes"} {
-			remover.expect("keyspace restore ks --wins "+wins, codeUnavailable, "(?s)"+cutOff.m.Name()+".*--allow-stale, which omits")
+			remover.expect("keyspace restore ks --wins "+wins, codeUnavailable, "(?s)"+cutOff.m.Name()+".*--allow-stale")
 		}
+		remover.expect("keyspace restore ks --wins missing --allow-stale", codeOK, "--late-writes does not add those again")
 		heal()
-		remover.do("put ks/mine since", "keyspace restore ks --wins backup --yes")
+		remover.do("put ks/mine since", "del ks/deleted", "keyspace restore ks --wins backup --yes")
 		remover.takeCounter("111")
 		remover.values("changed=late mine=late new=late theirs=newer")
 	})
 }
 
+func TestRepeatedRestoreReplacesStaleCopy(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		remover, stale := shell{bed, all[0]}, shell{bed, all[1]}
+		remover.do("put ks/changed old", "put ks/deleted old")
+		nodetest.AwaitConverged(t, "ks", all...)
+		stale.m.Stop()
+		remover.do("put ks/changed new", "del ks/deleted", "keyspace rm ks", "put other/k v")
+		stale.m.Start()
+		nodetest.Settle(time.Minute)
+		remover.m.Stop()
+		nodetest.Settle(time.Minute)
+		stale.do("keyspace restore ks --allow-stale")
+		stale.values("changed=old deleted=old")
+		remover.m.Start()
+		nodetest.Settle(time.Minute)
+		stale.do("keyspace restore ks --wins backup --yes")
+		stale.values("changed=new")
+	})
+}
+
 // The second restore finds a replica that the first has missed, and keeps the keys of the first.
-func TestRepeatedRestoreLeavesNewLateWrites(t *testing.T) {
+func TestRepeatedRestoreAddsNewLateWrites(t *testing.T) {
 	for name, extra := range map[string]int{"same copy": 0, "newer copy": 5} {
 		t.Run(name, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
@@ -285,8 +307,7 @@ func TestRepeatedRestoreLeavesNewLateWrites(t *testing.T) {
 				remover.do("keyspace restore ks", "counter add ks/m 1000")
 				bed.cluster.Net.Heal()
 				nodetest.Settle(time.Minute)
-				advice := advisedRestore(t, remover.expect("keyspace restore ks --wins missing", codeOK, "a3 may have writes"))
-				if out := remover.expect(advice, codeOK, `skipped "m": .* from 11 to 111`).stderr; strings.Count(out, `skipped "`) != 1 {
+				if out := remover.expect("keyspace restore ks --wins missing", codeOK, `skipped "m": .* from 11 to 111`).stderr; strings.Count(out, `skipped "`) != 1 {
 					t.Errorf("got %s, want one key listed", out)
 				}
 				for i := range extra {
