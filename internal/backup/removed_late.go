@@ -95,6 +95,11 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	} else if len(set.all) > 1 {
 		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
 	}
+	if r.earlier != nil && r.opts.Wins == WinsMissing && !slices.Contains(r.kept.Merged, set.base) { // the kept keys have not got the base
+		r.conn.Notef("warning: the existing keys may lack writes of this copy; if the unreachable node returns, %s adds them, and otherwise %s has them",
+			r.command(" --late-writes"), restoreCommand(r.removed, " --as NAME"))
+		return err
+	}
 	if err != nil || r.opts.DryRun {
 		return err
 	}

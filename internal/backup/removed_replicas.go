@@ -50,7 +50,7 @@ func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (*rep
 		return nil, &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
 			"If it is gone permanently, use %s, which may omit or repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
 	case incomplete && !r.opts.LateWrites:
-		r.conn.Notef("warning: this restore omits the writes that an earlier one has merged from an unreachable node, and --late-writes does not add those again; if that node returns, %s has them",
+		r.conn.Notef("warning: this restore omits the writes that an earlier one has merged from an unreachable node. Unlike its unmerged writes, --late-writes cannot add those; if that node returns, %s has them",
 			restoreCommand(r.removed, " --as NAME"))
 	}
 	for state, replica := range replicas {

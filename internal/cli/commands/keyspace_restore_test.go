@@ -253,7 +253,7 @@ func TestRepeatedRestoreNeedsEveryMergedReplica(t *testing.T) {
 		for _, wins := range []string{"missing", "backup --yes"} {
 			remover.expect("keyspace restore ks --wins "+wins, codeUnavailable, "(?s)"+cutOff.m.Name()+".*--allow-stale")
 		}
-		remover.expect("keyspace restore ks --wins missing --allow-stale", codeOK, "--late-writes does not add those again")
+		remover.expect("keyspace restore ks --wins missing --allow-stale", codeOK, "--late-writes cannot add those")
 		heal()
 		remover.do("put ks/mine since", "del ks/deleted", "keyspace restore ks --wins backup --yes")
 		remover.takeCounter("111")
@@ -261,24 +261,44 @@ func TestRepeatedRestoreNeedsEveryMergedReplica(t *testing.T) {
 	})
 }
 
-func TestRepeatedRestoreReplacesStaleCopy(t *testing.T) {
+// restoreStaleCopy restores ks at a node that has missed the last writes, and then starts the node that has them.
+func restoreStaleCopy(t *testing.T, test func(current, stale shell)) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
-		remover, stale := shell{bed, all[0]}, shell{bed, all[1]}
-		remover.do("put ks/changed old", "put ks/deleted old")
+		current, stale := shell{bed, all[0]}, shell{bed, all[1]}
+		current.do("put ks/changed old", "put ks/deleted old")
 		nodetest.AwaitConverged(t, "ks", all...)
 		stale.m.Stop()
-		remover.do("put ks/changed new", "del ks/deleted", "keyspace rm ks", "put other/k v")
+		current.do("put ks/changed new", "del ks/deleted", "keyspace rm ks")
 		stale.m.Start()
 		nodetest.Settle(time.Minute)
-		remover.m.Stop()
+		current.m.Stop()
 		nodetest.Settle(time.Minute)
 		stale.do("keyspace restore ks --allow-stale")
 		stale.values("changed=old deleted=old")
-		remover.m.Start()
+		current.m.Start()
 		nodetest.Settle(time.Minute)
-		stale.do("keyspace restore ks --wins backup --yes")
-		stale.values("changed=new")
+		test(current, stale)
+	})
+}
+
+func TestRepeatedRestoreReplacesStaleCopy(t *testing.T) {
+	restoreStaleCopy(t, func(current, _ shell) {
+		current.do("keyspace restore ks --wins backup --yes")
+		current.values("changed=new")
+	})
+}
+
+// Without the stale node, nothing tells the keys that the first restore has written from those of clients.
+func TestRepeatedRestoreWithoutStaleCopy(t *testing.T) {
+	restoreStaleCopy(t, func(current, stale shell) {
+		stale.m.Stop()
+		nodetest.Settle(time.Minute)
+		current.expect("keyspace restore ks --wins missing --allow-stale", codeOK, "the existing keys may lack writes")
+		stale.m.Start()
+		nodetest.Settle(time.Minute)
+		current.do("keyspace restore ks --late-writes")
+		current.values("changed=new")
 	})
 }
 
