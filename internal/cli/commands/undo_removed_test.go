@@ -34,6 +34,35 @@ func TestUndoReachesBackBeyondRemoval(t *testing.T) {
 	})
 }
 
+// A node's first add has the same ID in both keyspaces. If the repair recorded the old add as seen, it would hide the node's next ones.
+func TestCounterGrowsAfterRepairBeyondRemoval(t *testing.T) {
+	for _, repair := range []string{"keyspace rollback ks --to ", "undo ks --since "} {
+		for _, wins := range []string{"missing", "backup"} {
+			t.Run(repair+wins, func(t *testing.T) {
+				runTestbed(t, func(t *testing.T, bed *testbed) {
+					all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+					operator, writer := shell{bed, all[0]}, shell{bed, all[1]}
+					writer.do("counter add ks/n 100")
+					since := pause()
+					operator.do("keyspace rm ks")
+					pause()
+					writer.do("counter add ks/n 1")
+					pause()
+					operator.do("keyspace restore ks --yes --wins " + wins)
+					pause()
+					writer.do("counter add ks/n 1")
+					pause()
+					operator.do(repair + since)
+					pause()
+					writer.expect("counter get ks/n", codeOK, "^100\n")
+					writer.do("counter add ks/n 5")
+					writer.expect("counter get ks/n", codeOK, "^105\n")
+				})
+			})
+		}
+	}
+}
+
 // A restore also writes values that the removal has not removed. They do not cancel out.
 func TestUndoBeyondRemovalKeepsOtherWritesOfRestore(t *testing.T) {
 	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {

@@ -24,7 +24,7 @@ func (u *unit) backNeutral(ch change) {
 	case !ch.former:
 		u.paused, u.target = true, u.state.cells()
 	default: // the run starts between the removal and the restore
-		u.thenMs = ch.atMs
+		u.thenMs, u.former = ch.atMs, true
 	}
 	u.state.back(ch)
 	if c := u.crossing; c != nil {

@@ -20,7 +20,7 @@ type unit struct {
 	ended       bool             // an unselected change precedes the run
 	target      []*crdt.Cell     // the state before the run; set when the run has ended
 	thenMs      int64            // the time of the run's oldest change
-	former      bool             // that change belongs to a removed keyspace
+	former      bool             // the run reaches into a removed keyspace, and so does target
 	removedAdds reversal.Removed // the adds to a counter that the run has removed
 	renewed     int64            // the last deadline of the value from before the run
 	assumed     assumedRenewals  // the part of renewed and changed that an outline has yet to check
@@ -134,7 +134,7 @@ func (u *unit) extendRun(ch change) {
 	} else {
 		u.renewed, u.changed, u.assumed = 0, true, assumedRenewals{}
 	}
-	u.removedAdds, u.former = withRemoved(u.removedAdds, ch), ch.former
+	u.removedAdds, u.former = withRemoved(u.removedAdds, ch), u.former || ch.former
 }
 
 func hasPath(path string) func(*crdt.Cell) bool {
