@@ -63,6 +63,48 @@ func TestCounterGrowsAfterRepairBeyondRemoval(t *testing.T) {
 	}
 }
 
+// The mistakes start after the removal, so a merge that stopped there would count from zero instead of 100.
+func TestMergeSkipsCounterWithValueBeforeRemoval(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
+		s.do("counter add ks/n 100")
+		period := " --since " + pause()
+		s.do("keyspace rm ks")
+		pause()
+		s.do("counter add ks/n 1", "keyspace restore ks --wins missing")
+		pause()
+		s.do("counter add ks/n 10")
+		period += " --until " + pause()
+		s.do("counter add ks/n 5")
+		s.expect("undo ks --merge"+period, codeOK, `skip +n `)
+		s.expect("counter get ks/n", codeOK, "^16\n")
+	})
+}
+
+// The expiry of a replaced value names that value's dot, which the restore uses again.
+func TestUndoBeyondRemovalIgnoresOrphanedExpiry(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		s, other := shell{bed, all[0]}, shell{bed, all[1]}
+		s.do("put ks/k first")
+		pause()
+		bed.cutOff("a2", "a1")
+		other.do("expire ks/k 1h")
+		s.do("put ks/k good")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(time.Second) // too brief for a2 to collect its expiry
+		bed.cutOff("a2", "a1")
+		since := pause()
+		s.do("put ks/k bad")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(20 * time.Second)
+		s.do("keyspace rm ks", "keyspace restore ks")
+		pause()
+		s.do("undo ks --since " + since)
+		s.values("k=good")
+	})
+}
+
 // A restore also writes values that the removal has not removed. They do not cancel out.
 func TestUndoBeyondRemovalKeepsOtherWritesOfRestore(t *testing.T) {
 	inBothModes(t, func(t *testing.T, server, agent shell, _ bool) {

@@ -83,6 +83,9 @@ func (m *merger) back(ch change, s *state) {
 	if (next != m.role || next == roleMistake && len(m.ledger.restored)+len(m.ledger.disputed) > 0) && !m.stopped {
 		m.endSpan(s)
 	}
+	if ch.former && !m.stopped && m.role == roleMistake { // the value before the mistakes is in the removed keyspace
+		m.result = nil
+	}
 	m.stopped = m.stopped || next == roleNone || ch.former
 	if m.stopped {
 		m.earlier = m.earlier || next == roleMistake

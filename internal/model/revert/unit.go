@@ -258,8 +258,14 @@ func (u *unit) obstacle(have, want Value, nowMs int64) undo.Reason {
 // overtaken reports whether an increment that precedes the run adds to a value that the run has
 // written. It was made after the run, and has only arrived first.
 func (u *unit) overtaken() bool {
+	var last []*crdt.Cell // of the keyspace that has target, because dots are unique only within one
+	if !u.former {
+		last = u.live
+	} else if u.crossing != nil {
+		last = u.crossing.removed
+	}
 	for _, base := range crdt.ResolveCells(u.target).Orphans() {
-		if slices.ContainsFunc(u.live, hasDot(base)) {
+		if slices.ContainsFunc(last, hasDot(base)) {
 			return true
 		}
 	}
