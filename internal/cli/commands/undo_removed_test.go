@@ -81,6 +81,21 @@ func TestMergeSkipsCounterWithValueBeforeRemoval(t *testing.T) {
 	})
 }
 
+func TestMergeOfCounterDeletedBeforeRemoval(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		good, bad := shell{bed, all[0]}, shell{bed, all[1]}
+		good.do("put ks/other v")
+		since := pause()
+		good.do("counter add ks/n 100", "del ks/n", "keyspace rm ks", "keyspace restore ks")
+		pause()
+		bad.do("counter add ks/n 10")
+		pause()
+		good.do("counter add ks/n 5", "undo ks --merge --node a2 --since "+since)
+		good.expect("counter get ks/n", codeOK, "^5\n")
+	})
+}
+
 // The expiry of a replaced value names that value's dot, which the restore uses again.
 func TestUndoBeyondRemovalIgnoresOrphanedExpiry(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {

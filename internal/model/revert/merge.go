@@ -83,7 +83,7 @@ func (m *merger) back(ch change, s *state) {
 	if (next != m.role || next == roleMistake && len(m.ledger.restored)+len(m.ledger.disputed) > 0) && !m.stopped {
 		m.endSpan(s)
 	}
-	if ch.former && !m.stopped && m.role == roleMistake { // the value before the mistakes is in the removed keyspace
+	if ch.former && ch.choice == Neutral && !m.stopped && m.role == roleMistake { // the removal has taken the value before the mistakes
 		m.result = nil
 	}
 	m.stopped = m.stopped || next == roleNone || ch.former
