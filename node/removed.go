@@ -193,8 +193,8 @@ func (n *Node) RemovedKeyspaces(ctx context.Context, name string) ([]client.Remo
 // The report's warnings list the keys that it has left out, and the nodes that may have further writes.
 //
 // If the name has keys again, set o.Wins or o.As. The error matches client.ErrNotFound if no removal
-// can be undone, and client.ErrUnavailable if no reachable node has a current copy, or the writes
-// that an earlier restore has merged.
+// can be undone, and client.ErrUnavailable if no reachable node has a current copy or, with
+// o.LateWrites, the writes that an earlier restore has merged.
 func (n *Node) RestoreKeyspace(ctx context.Context, name string, o *RestoreOptions) (*BackupReport, error) {
 	if o == nil {
 		o = new(RestoreOptions)

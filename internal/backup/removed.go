@@ -24,8 +24,8 @@ type RemovedOptions struct {
 	// the name. Default: the one that was removed last.
 	Generation *uint64
 	Mode       client.Mode
-	// AllowStale accepts a copy that lacks writes which the keyspace had when it was removed, and
-	// the absence of a replica that an earlier restore has merged.
+	// AllowStale accepts a copy that lacks writes which the keyspace had when it was removed, and with
+	// LateWrites, the absence of a replica that an earlier restore has merged.
 	AllowStale bool
 	// NXKeys also restores the keys that SET NX has written with a TTL, which may be locks.
 	NXKeys bool

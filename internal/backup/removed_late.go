@@ -122,7 +122,7 @@ func (r *removedRestore) repeatMerge(ctx context.Context) error {
 		return err
 	}
 	if r.earlier, err = r.openReplicaSet(ctx, true); err == nil && len(r.earlier.baseline) > 0 {
-		r.part.substitute = mergedChanges(r.earlier.baseline)
+		r.part.substitute = r.earlier.survivingChanges()
 	}
 	return err
 }

@@ -43,15 +43,11 @@ func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (*rep
 	}
 	missing := func(state string) bool { return replicas[state] == nil && (diverged || state != set.base) }
 	incomplete := earlier && slices.ContainsFunc(r.kept.Merged, missing)
-	r.warnOfAbsent(absent)
-	switch {
-	case incomplete && !r.opts.AllowStale:
+	r.warnOfAbsent(absent, incomplete && !r.opts.LateWrites)
+	if incomplete && r.opts.LateWrites && !r.opts.AllowStale {
 		set.close()
 		return nil, &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
-			"If it is gone permanently, use %s, which may omit or repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
-	case incomplete && !r.opts.LateWrites:
-		r.conn.Notef("warning: this restore omits the writes that an earlier one has merged from an unreachable node. Unlike its unmerged writes, --late-writes cannot add those; if that node returns, %s has them",
-			restoreCommand(r.removed, " --as NAME"))
+			"If it is gone permanently, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
 	}
 	for state, replica := range replicas {
 		set.all = append(set.all, replica)
@@ -144,12 +140,18 @@ func (r *removedRestore) openReplicas(ctx context.Context, base original.File) (
 	return byState, absent, closeFiles
 }
 
-// warnOfAbsent names the given nodes, and those that have not listed their files.
-func (r *removedRestore) warnOfAbsent(nodes []string) {
-	nodes = slices.Concat(nodes, r.kept.Unreached, r.kept.Pending)
-	if len(nodes) > 0 {
-		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s",
-			nodeList(nodes), r.removed.Name, r.command(" --late-writes"), display.Timestamp(r.removed.Until))
+// warnOfAbsent names the given nodes, and those that have not listed their files. omitsMerged is set if
+// this restore writes keys without some writes that an earlier one has merged.
+func (r *removedRestore) warnOfAbsent(nodes []string, omitsMerged bool) {
+	absent := nodeList(slices.Concat(nodes, r.kept.Unreached, r.kept.Pending))
+	addLate, until := r.command(" --late-writes"), display.Timestamp(r.removed.Until)
+	switch {
+	case omitsMerged:
+		r.conn.Notef("warning: this restore omits writes to %s from %s, so it may bring back old values and deleted keys. If those writes become reachable before %s, "+
+			"%s adds the ones that no earlier restore has merged, and %s has all of them",
+			r.removed.Name, cmp.Or(absent, "a node that no longer has them"), until, addLate, restoreCommand(r.removed, " --as NAME"))
+	case absent != "":
+		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s", absent, r.removed.Name, addLate, until)
 	}
 }
 
@@ -182,7 +184,7 @@ func mergedKeys(replicas []*original.Replica) iter.Seq2[bulk.KeyState, error] {
 	return bulk.GroupByKey(mergedChanges(replicas))
 }
 
-// mergedChanges yields the changes that create those keys.
+// mergedChanges yields the changes that create those keys, one key at a time.
 func mergedChanges(replicas []*original.Replica) iter.Seq2[[]client.Change, error] {
 	merged, nowMs := original.Merge(replicas), time.Now().UnixMilli()
 	return func(yield func([]client.Change, error) bool) {
@@ -191,7 +193,24 @@ func mergedChanges(replicas []*original.Replica) iter.Seq2[[]client.Change, erro
 			if err == nil {
 				changes, err = keyspace.Undo{}.Changes(cells, nowMs)
 			}
-			if !yield(changes, err) {
+			if (len(changes) > 0 || err != nil) && !yield(changes, err) {
+				return
+			}
+		}
+	}
+}
+
+// survivingChanges yields the changes that create the keys of the baseline, except the keys that a further replica has deleted.
+// Writing such a key would replace a client's value with one that addLateWrites then deletes.
+func (s *replicaSet) survivingChanges() iter.Seq2[[]client.Change, error] {
+	keyOf := func(changes *[]client.Change) string { return (*changes)[0].Key }
+	return func(yield func([]client.Change, error) bool) {
+		for both, err := range bulk.Join(mergedChanges(s.baseline), mergedChanges(s.all), keyOf) {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			if both[0] != nil && both[1] != nil && !yield(*both[0], nil) {
 				return
 			}
 		}

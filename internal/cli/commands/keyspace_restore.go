@@ -70,7 +70,7 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 	cmd.Flags().StringVar((*string)(&o.Mode), "mode", "", "restore the removed keyspace of this mode: eventual or strong")
 	cmd.Flags().BoolVar(&o.NXKeys, "nx-keys", false, "also restore the keys that Redis's SET NX wrote with a TTL, which may be locks")
 	cmd.Flags().BoolVar(&o.LateWrites, "late-writes", false, "only complete an earlier restore with the writes of nodes that were unreachable")
-	cmd.Flags().BoolVar(&o.AllowStale, "allow-stale", false, "accept a copy that lacks the last writes, if no better one is reachable, and the absence of a node whose writes an earlier restore has merged")
+	cmd.Flags().BoolVar(&o.AllowStale, "allow-stale", false, "accept a copy that lacks the last writes, if no better one is reachable; with --late-writes, accept the absence of a node whose writes are already restored")
 	cmd.Flags().Uint64Var(&o.Floor, "floor", 0, floorUsage)
 	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, dryRunUsage)
 	yesFlag(cmd, &yes)

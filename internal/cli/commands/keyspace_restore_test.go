@@ -243,7 +243,8 @@ func TestRepeatedRestoreKeepsRevertedKeys(t *testing.T) {
 	})
 }
 
-func TestRepeatedRestoreNeedsEveryMergedReplica(t *testing.T) {
+// Version 0.5 repeats a restore whichever other nodes are down, and Node.RestoreKeyspace has no AllowStale.
+func TestRepeatedRestoreWarnsOfAbsentMergedReplica(t *testing.T) {
 	removeWhileCutOff(t, func(t *testing.T, remover, cutOff shell, heal func()) {
 		heal()
 		remover.do("keyspace restore ks", "del ks/n")
@@ -251,9 +252,11 @@ func TestRepeatedRestoreNeedsEveryMergedReplica(t *testing.T) {
 		nodetest.Settle(time.Minute)
 		remover.expect("keyspace restore ks", codeConflict, "--wins")
 		for _, wins := range []string{"missing", "backup --yes"} {
-			remover.expect("keyspace restore ks --wins "+wins, codeUnavailable, "(?s)"+cutOff.m.Name()+".*--allow-stale")
+			out := remover.expect("keyspace restore ks --wins "+wins, codeOK, "omits writes to ks from "+cutOff.m.Name()+".*--late-writes.*--as NAME").stderr
+			if strings.Count(out, "--late-writes") != 1 {
+				t.Errorf("--wins %s: got %s, want --late-writes advised once", wins, out)
+			}
 		}
-		remover.expect("keyspace restore ks --wins missing --allow-stale", codeOK, "--late-writes cannot add those")
 		heal()
 		remover.do("put ks/mine since", "del ks/deleted", "keyspace restore ks --wins backup --yes")
 		remover.takeCounter("111")
@@ -289,12 +292,21 @@ func TestRepeatedRestoreReplacesStaleCopy(t *testing.T) {
 	})
 }
 
+// Only the stale copy has the key, so no restored key replaces the client's.
+func TestRepeatedRestoreKeepsNewValueOfStaleKey(t *testing.T) {
+	restoreStaleCopy(t, func(current, _ shell) {
+		current.do("put ks/deleted since")
+		current.expect("keyspace restore ks --wins backup --yes", codeOK, `skipped "deleted"`)
+		current.values("changed=new deleted=since")
+	})
+}
+
 // Without the stale node, nothing tells the keys that the first restore has written from those of clients.
 func TestRepeatedRestoreWithoutStaleCopy(t *testing.T) {
 	restoreStaleCopy(t, func(current, stale shell) {
 		stale.m.Stop()
 		nodetest.Settle(time.Minute)
-		current.expect("keyspace restore ks --wins missing --allow-stale", codeOK, "the existing keys may lack writes")
+		current.expect("keyspace restore ks --wins missing", codeOK, "the existing keys may lack writes")
 		stale.m.Start()
 		nodetest.Settle(time.Minute)
 		current.do("keyspace restore ks --late-writes")

@@ -269,7 +269,7 @@ func TestRepeatedUndoWithoutLender(t *testing.T) {
 	})
 }
 
-// The mistake arrives as a late op, which hides the missed value as anti-entropy would.
+// The bad write arrives as a late op, which hides the missed value as anti-entropy would.
 func TestRepeatedUndoAfterLateOp(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 3})

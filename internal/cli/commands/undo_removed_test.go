@@ -63,7 +63,7 @@ func TestCounterGrowsAfterRepairBeyondRemoval(t *testing.T) {
 	}
 }
 
-// The mistakes start after the removal, so a merge that stopped there would count from zero instead of 100.
+// The selected changes start after the removal, so a merge that stopped there would count from zero instead of 100.
 func TestMergeSkipsCounterWithValueBeforeRemoval(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		s := shell{bed, bed.cluster.Form(nodetest.Shape{Agents: 1})[0]}
