@@ -40,7 +40,7 @@ type removedRestore struct {
 	removed   *client.RemovedKeyspace
 	kept      original.Inventory
 	moveStart time.Time   // when takeName began to take the name from a stub; zero if it has not
-	earlier   *replicaSet // set by repeatMerge if this restore repeats an earlier one
+	replicas  *replicaSet // nil unless substituteBaseline has opened it
 
 	// These fields are set by openCopy.
 	copy   *Restore
@@ -125,11 +125,11 @@ func (r *removedRestore) run(ctx context.Context) error {
 		report.add(KeyspaceReport{Name: r.name(), Mode: r.part.Keyspace.Mode, State: StateOccupied})
 		return r.addLateChanges(ctx, &report.Keyspaces[0])
 	}
-	if err := r.repeatMerge(ctx); err != nil {
+	if err := r.substituteBaseline(ctx); err != nil {
 		return err
 	}
-	if r.earlier != nil {
-		defer r.earlier.close()
+	if r.replicas != nil {
+		defer r.replicas.close()
 	}
 	if err := r.restoreCopy(ctx); err != nil {
 		return err

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -80,14 +81,14 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	case r.opts.LateWrites && (t.Absent || t.Strong != nil):
 		return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("%s has not been restored; run %s, which includes the late writes", t.Name(), r.command(""))}
 	}
-	set := r.earlier
+	set := r.replicas
 	if set == nil {
 		if set, err = r.openReplicaSet(ctx, r.opts.LateWrites); err != nil {
 			return err
 		}
 		defer set.close()
 	}
-	if set.base == "" {
+	if set.base == "" || set.partial && !r.opts.LateWrites {
 		return nil
 	}
 	if len(set.further) > 0 {
@@ -95,21 +96,18 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 	} else if len(set.all) > 1 {
 		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
 	}
-	if r.earlier != nil && r.opts.Wins == WinsMissing && !slices.Contains(r.kept.Merged, set.base) { // the kept keys have not got the base
-		r.conn.Notef("warning: the existing keys may lack writes of this copy; if the unreachable node returns, %s adds them, and otherwise %s has them",
-			r.command(" --late-writes"), restoreCommand(r.removed, " --as NAME"))
-		return err
-	}
 	if err != nil || r.opts.DryRun {
 		return err
 	}
 	return r.recordMerged(ctx, slices.Insert(set.further, 0, set.base)...) // the others need the base
 }
 
-// repeatMerge makes a restore that follows an earlier one write the merge that the earlier one has recorded, instead of the
-// copy. The keys that it writes and those that it keeps then have the same baseline for addLateWrites.
-func (r *removedRestore) repeatMerge(ctx context.Context) error {
-	if len(r.kept.Merged) == 0 {
+// substituteBaseline makes the restore write the surviving keys of the baseline instead of the copy. After an
+// earlier restore, the keys that this one writes and those that it keeps then have the same baseline for addLateWrites.
+// With WinsBackup, a key that has a late delete does not replace a client's value.
+func (r *removedRestore) substituteBaseline(ctx context.Context) error {
+	repeated := len(r.kept.Merged) > 0
+	if r.removed.Mode != client.ModeEventual || !repeated && r.opts.Wins != WinsBackup {
 		return nil
 	}
 	t, err := r.conn.Open(ctx, r.name())
@@ -121,8 +119,8 @@ func (r *removedRestore) repeatMerge(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	if r.earlier, err = r.openReplicaSet(ctx, true); err == nil && len(r.earlier.baseline) > 0 {
-		r.part.substitute = r.earlier.survivingChanges()
+	if r.replicas, err = r.openReplicaSet(ctx, repeated); err == nil && len(r.replicas.baseline) > 0 {
+		r.part.substitute = r.replicas.survivingChanges()
 	}
 	return err
 }
@@ -135,7 +133,7 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 	}
 	have := t.Contents(ctx)
 	if r.opts.DryRun && !r.opts.LateWrites {
-		have = baseline
+		have = r.predictKeys(have)
 	}
 	// The cursor has the baseline's state of each key that has a late write.
 	next, stop := iter.Pull2(changedKeys(baseline, merged))
@@ -169,12 +167,33 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 	return err
 }
 
+// predictKeys yields the keys that a target would have after restoreCopy, given those that it has now.
+func (r *removedRestore) predictKeys(have iter.Seq2[bulk.KeyState, error]) iter.Seq2[bulk.KeyState, error] {
+	return func(yield func(bulk.KeyState, error) bool) {
+		for both, err := range bulk.Join(have, bulk.GroupByKey(r.part.Changes()), func(k *bulk.KeyState) string { return k.Key }) {
+			if err != nil {
+				yield(bulk.KeyState{}, err)
+				return
+			}
+			winner, loser := both[0], both[1]
+			if r.opts.Wins == WinsBackup {
+				winner, loser = loser, winner
+			}
+			if !yield(*cmp.Or(winner, loser), nil) {
+				return
+			}
+		}
+	}
+}
+
 // changedReason explains why a key lacks the late writes that turn its baseline into merged.
 func (r *removedRestore) changedReason(baseline, merged *bulk.KeyState) undo.Reason {
 	const skipped = "it has a late write, but has changed since the removal"
 	before, wasCounter := counterValue(baseline)
 	after, isCounter := counterValue(merged)
-	if !wasCounter || !isCounter || before == after { // a node moves no removals, so its log proves nothing here
+	// The restore has omitted such a key, so a recreated counter has never had the baseline's value.
+	omitted := r.opts.Wins == WinsBackup && len(merged.Changes) == 0
+	if !wasCounter || !isCounter || before == after || omitted { // a node moves no removals, so its log proves nothing here
 		return undo.Reason(skipped + ", so it may lack that write; to compare, run " + restoreCommand(r.removed, " --as NAME"))
 	}
 	reason := fmt.Sprintf("%s; the write takes the counter from %d to %d, so add the difference, "+

@@ -24,6 +24,7 @@ type replicaSet struct {
 	further  []string            // the states that are not in baseline
 	baseline []*original.Replica // those whose writes the target has got
 	all      []*original.Replica
+	partial  bool // a replica that an earlier restore has merged is unavailable, so baseline is not what the target has got
 	close    func()
 }
 
@@ -42,9 +43,11 @@ func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (*rep
 		replicas, absent, set.close = r.openReplicas(ctx, base)
 	}
 	missing := func(state string) bool { return replicas[state] == nil && (diverged || state != set.base) }
-	incomplete := earlier && slices.ContainsFunc(r.kept.Merged, missing)
-	r.warnOfAbsent(absent, incomplete && !r.opts.LateWrites)
-	if incomplete && r.opts.LateWrites && !r.opts.AllowStale {
+	if merged := r.kept.Merged; earlier && len(merged) > 0 {
+		set.partial = !slices.Contains(merged, set.base) || slices.ContainsFunc(merged, missing)
+	}
+	r.warnOfAbsent(absent, set.partial && !r.opts.LateWrites)
+	if set.partial && r.opts.LateWrites && !r.opts.AllowStale {
 		set.close()
 		return nil, &usererr.Error{Cause: client.ErrUnavailable, Text: fmt.Sprintf("an earlier restore of %s has merged the writes of a node that does not answer now; start it. "+
 			"If it is gone permanently, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
@@ -140,16 +143,16 @@ func (r *removedRestore) openReplicas(ctx context.Context, base original.File) (
 	return byState, absent, closeFiles
 }
 
-// warnOfAbsent names the given nodes, and those that have not listed their files. omitsMerged is set if
-// this restore writes keys without some writes that an earlier one has merged.
-func (r *removedRestore) warnOfAbsent(nodes []string, omitsMerged bool) {
+// warnOfAbsent names the given nodes, and those that have not listed their files. partial is set if this
+// restore writes keys without a replica that an earlier one has merged.
+func (r *removedRestore) warnOfAbsent(nodes []string, partial bool) {
 	absent := nodeList(slices.Concat(nodes, r.kept.Unreached, r.kept.Pending))
 	addLate, until := r.command(" --late-writes"), display.Timestamp(r.removed.Until)
 	switch {
-	case omitsMerged:
-		r.conn.Notef("warning: this restore omits writes to %s from %s, so it may bring back old values and deleted keys. If those writes become reachable before %s, "+
-			"%s adds the ones that no earlier restore has merged, and %s has all of them",
-			r.removed.Name, cmp.Or(absent, "a node that no longer has them"), until, addLate, restoreCommand(r.removed, " --as NAME"))
+	case partial:
+		r.conn.Notef("warning: an earlier restore of %s has merged a replica that is unavailable now, so this one adds no late writes, and may bring back old values and deleted keys. "+
+			"Start %s, and run %s before %s. That does not correct the keys that this restore writes, so compare them with those of %s",
+			r.removed.Name, cmp.Or(absent, "that replica's node"), addLate, until, restoreCommand(r.removed, " --as NAME"))
 	case absent != "":
 		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s", absent, r.removed.Name, addLate, until)
 	}

@@ -252,7 +252,7 @@ func TestRepeatedRestoreWarnsOfAbsentMergedReplica(t *testing.T) {
 		nodetest.Settle(time.Minute)
 		remover.expect("keyspace restore ks", codeConflict, "--wins")
 		for _, wins := range []string{"missing", "backup --yes"} {
-			out := remover.expect("keyspace restore ks --wins "+wins, codeOK, "omits writes to ks from "+cutOff.m.Name()+".*--late-writes.*--as NAME").stderr
+			out := remover.expect("keyspace restore ks --wins "+wins, codeOK, "adds no late writes.*Start "+cutOff.m.Name()+".*--late-writes.*--as NAME").stderr
 			if strings.Count(out, "--late-writes") != 1 {
 				t.Errorf("--wins %s: got %s, want --late-writes advised once", wins, out)
 			}
@@ -295,22 +295,92 @@ func TestRepeatedRestoreReplacesStaleCopy(t *testing.T) {
 // Only the stale copy has the key, so no restored key replaces the client's.
 func TestRepeatedRestoreKeepsNewValueOfStaleKey(t *testing.T) {
 	restoreStaleCopy(t, func(current, _ shell) {
+		current.expect("keyspace restore ks --wins backup --dry-run", codeOK, " 1 deleted")
 		current.do("put ks/deleted since")
+		current.expect("keyspace restore ks --wins backup --dry-run", codeOK, `(?s)1 key would be put, 1 equal.*skipped "deleted"`)
 		current.expect("keyspace restore ks --wins backup --yes", codeOK, `skipped "deleted"`)
 		current.values("changed=new deleted=since")
 	})
 }
 
+func TestRestoreKeepsNewValueOfKeyWithLateDelete(t *testing.T) {
+	removeWhileCutOff(t, func(t *testing.T, remover, _ shell, heal func()) {
+		heal()
+		remover.do("put ks/deleted since", "keyspace restore ks --wins backup --yes")
+		remover.takeCounter("111")
+		remover.values("changed=late deleted=since mine=late new=late theirs=newer")
+	})
+}
+
+// The new counter never had the copy's value, so the late delete leaves no difference to add.
+func TestAdviceForRecreatedCounterWithLateDelete(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+		remover, cutOff := shell{bed, all[0]}, shell{bed, all[1]}
+		remover.do("counter add ks/n 5")
+		nodetest.AwaitConverged(t, "ks", all...)
+		nodetest.Settle(10 * time.Second) // until the initial syncs have ended
+		bed.cutOff("a2", "a1")
+		nodetest.Settle(time.Minute)
+		cutOff.do("del ks/n")
+		remover.do("put ks/a v", "put ks/b v", "keyspace rm ks")
+		bed.cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		remover.do("counter add ks/n 3")
+		remover.expect("keyspace restore ks --wins backup --yes", codeOK, `skipped "n": .*to compare`)
+		remover.takeCounter("3")
+	})
+}
+
 // Without the stale node, nothing tells the keys that the first restore has written from those of clients.
 func TestRepeatedRestoreWithoutStaleCopy(t *testing.T) {
-	restoreStaleCopy(t, func(current, stale shell) {
-		stale.m.Stop()
+	for _, wins := range []string{"missing", "backup"} {
+		t.Run(wins, func(t *testing.T) {
+			restoreStaleCopy(t, func(current, stale shell) {
+				stale.m.Stop()
+				nodetest.Settle(time.Minute)
+				current.expect("keyspace restore ks --yes --wins "+wins, codeOK, "adds no late writes")
+				stale.m.Start()
+				nodetest.Settle(time.Minute)
+				current.do("keyspace restore ks --late-writes")
+				current.values("changed=new")
+			})
+		})
+	}
+}
+
+// A newly found replica has the writes of the absent one too. Clients have reverted those since the first restore.
+func TestRepeatedRestoreDoesNotRepeatWritesOfAbsentReplica(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+		remover, early, late := shell{bed, all[0]}, shell{bed, all[1]}, shell{bed, all[2]}
+		remover.do("counter add ks/n 1", "put ks/flag on")
+		nodetest.AwaitConverged(t, "ks", all...)
+		nodetest.Settle(10 * time.Second) // until the initial syncs have ended
+		bed.cutOff("a1", "a2", "a3")
 		nodetest.Settle(time.Minute)
-		current.expect("keyspace restore ks --wins missing", codeOK, "the existing keys may lack writes")
-		stale.m.Start()
+		early.do("counter add ks/n 10", "del ks/flag")
 		nodetest.Settle(time.Minute)
-		current.do("keyspace restore ks --late-writes")
-		current.values("changed=new")
+		bed.cutOff("a3", "a2")
+		nodetest.Settle(time.Minute)
+		late.do("put ks/other late")
+		for range 5 { // so that the remover has the best copy
+			remover.do("put ks/own v")
+		}
+		remover.do("keyspace rm ks")
+		bed.cluster.Net.Heal()
+		bed.cutOff("a3", "a1", "a2")
+		nodetest.Settle(time.Minute)
+		remover.do("keyspace restore ks", "put ks/flag on", "counter add ks/n -- -10")
+		bed.cluster.Net.Heal()
+		early.m.Stop()
+		nodetest.Settle(time.Minute)
+		remover.expect("keyspace restore ks --wins missing", codeOK, "adds no late writes")
+		early.m.Start()
+		nodetest.Settle(time.Minute)
+		remover.do("keyspace restore ks --late-writes")
+		remover.takeCounter("1")
+		remover.values("flag=on other=late own=v")
 	})
 }
 
