@@ -88,12 +88,12 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 		}
 		defer set.close()
 	}
-	if set.base == "" || set.partial && !r.opts.LateWrites {
+	if set.base == "" || set.partial && r.opts.Wins == WinsMissing { // the kept keys may not have got the base
 		return nil
 	}
 	if len(set.further) > 0 {
 		err = r.mergeLateWrites(ctx, t, mergedKeys(set.baseline), mergedKeys(set.all), report)
-	} else if len(set.all) > 1 {
+	} else if len(set.all) > 1 && !set.partial {
 		r.conn.Notef("%s: an earlier restore has merged the same replicas, and listed any keys that it skipped; to read the merged keys, run %s", t.Name(), restoreCommand(r.removed, " --as NAME"))
 	}
 	if err != nil || r.opts.DryRun {
@@ -120,7 +120,7 @@ func (r *removedRestore) substituteBaseline(ctx context.Context) error {
 		return err
 	}
 	if r.replicas, err = r.openReplicaSet(ctx, repeated); err == nil && len(r.replicas.baseline) > 0 {
-		r.part.substitute = r.replicas.survivingChanges()
+		r.part.substitute = r.replicas.survivingChanges(r.removed.At)
 	}
 	return err
 }
@@ -191,9 +191,9 @@ func (r *removedRestore) changedReason(baseline, merged *bulk.KeyState) undo.Rea
 	const skipped = "it has a late write, but has changed since the removal"
 	before, wasCounter := counterValue(baseline)
 	after, isCounter := counterValue(merged)
-	// The restore has omitted such a key, so a recreated counter has never had the baseline's value.
-	omitted := r.opts.Wins == WinsBackup && len(merged.Changes) == 0
-	if !wasCounter || !isCounter || before == after || omitted { // a node moves no removals, so its log proves nothing here
+	// A first restore does not write a deleted counter over a client's, which has therefore never had the baseline's value.
+	recreated := len(merged.Changes) == 0 && len(r.kept.Merged) == 0 && !r.opts.LateWrites
+	if !wasCounter || !isCounter || before == after || recreated { // a node moves no removals, so its log proves nothing here
 		return undo.Reason(skipped + ", so it may lack that write; to compare, run " + restoreCommand(r.removed, " --as NAME"))
 	}
 	reason := fmt.Sprintf("%s; the write takes the counter from %d to %d, so add the difference, "+

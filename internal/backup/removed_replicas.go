@@ -53,12 +53,15 @@ func (r *removedRestore) openReplicaSet(ctx context.Context, earlier bool) (*rep
 			"If it is gone permanently, use %s, which may repeat those writes and so bring deleted keys back", r.removed.Name, r.opts.Names.AllowStale)}
 	}
 	for state, replica := range replicas {
-		set.all = append(set.all, replica)
-		if state == set.base || earlier && slices.Contains(r.kept.Merged, state) {
+		switch {
+		case state == set.base || earlier && slices.Contains(r.kept.Merged, state):
 			set.baseline = append(set.baseline, replica)
-		} else {
+		case set.partial && !r.opts.LateWrites: // it may have the absent replica's writes too, which would be applied again
+			continue
+		default:
 			set.further = append(set.further, state)
 		}
+		set.all = append(set.all, replica)
 	}
 	return set, nil
 }
@@ -150,9 +153,9 @@ func (r *removedRestore) warnOfAbsent(nodes []string, partial bool) {
 	addLate, until := r.command(" --late-writes"), display.Timestamp(r.removed.Until)
 	switch {
 	case partial:
-		r.conn.Notef("warning: an earlier restore of %s has merged a replica that is unavailable now, so this one adds no late writes, and may bring back old values and deleted keys. "+
-			"Start %s, and run %s before %s. That does not correct the keys that this restore writes, so compare them with those of %s",
-			r.removed.Name, cmp.Or(absent, "that replica's node"), addLate, until, restoreCommand(r.removed, " --as NAME"))
+		r.conn.Notef("warning: an earlier restore of %s has merged a replica that is unavailable now, so this one adds no late writes, and may omit keys or leave old values and deleted keys. "+
+			"Start %s, and run %s before %s. That does not correct every key, so then compare all keys with those of %s. If the replica is gone permanently, the first command needs %s",
+			r.removed.Name, cmp.Or(absent, "that replica's node"), addLate, until, restoreCommand(r.removed, " --as NAME"), r.opts.Names.AllowStale)
 	case absent != "":
 		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s", absent, r.removed.Name, addLate, until)
 	}
@@ -184,17 +187,17 @@ func nodeList(nodes []string) string {
 
 // mergedKeys yields the keys that the replicas have together.
 func mergedKeys(replicas []*original.Replica) iter.Seq2[bulk.KeyState, error] {
-	return bulk.GroupByKey(mergedChanges(replicas))
+	return bulk.GroupByKey(mergedChanges(replicas, time.Now()))
 }
 
-// mergedChanges yields the changes that create those keys, one key at a time.
-func mergedChanges(replicas []*original.Replica) iter.Seq2[[]client.Change, error] {
-	merged, nowMs := original.Merge(replicas), time.Now().UnixMilli()
+// mergedChanges yields the changes that create those keys, one key at a time, without the values that had expired by the given time.
+func mergedChanges(replicas []*original.Replica, at time.Time) iter.Seq2[[]client.Change, error] {
+	merged := original.Merge(replicas)
 	return func(yield func([]client.Change, error) bool) {
 		for cells, err := range merged {
 			var changes []client.Change
 			if err == nil {
-				changes, err = keyspace.Undo{}.Changes(cells, nowMs)
+				changes, err = keyspace.Undo{}.Changes(cells, at.UnixMilli())
 			}
 			if (len(changes) > 0 || err != nil) && !yield(changes, err) {
 				return
@@ -205,15 +208,25 @@ func mergedChanges(replicas []*original.Replica) iter.Seq2[[]client.Change, erro
 
 // survivingChanges yields the changes that create the keys of the baseline, except the keys that a further replica has deleted.
 // Writing such a key would replace a client's value with one that addLateWrites then deletes.
-func (s *replicaSet) survivingChanges() iter.Seq2[[]client.Change, error] {
-	keyOf := func(changes *[]client.Change) string { return (*changes)[0].Key }
+// Like the copy, the changes include the values that have expired since removedAt, so that the restore counts them.
+func (s *replicaSet) survivingChanges(removedAt time.Time) iter.Seq2[[]client.Change, error] {
+	now := time.Now()
+	if removedAt.After(now) { // the remover's clock was ahead
+		removedAt = now
+	}
+	deleted := exceptKeys(mergedChanges(s.baseline, now), mergedChanges(s.all, now))
+	return exceptKeys(mergedChanges(s.baseline, removedAt), deleted)
+}
+
+// exceptKeys yields the changes of the keys that are not in omit. Both sequences have one key at a time.
+func exceptKeys(keys, omit iter.Seq2[[]client.Change, error]) iter.Seq2[[]client.Change, error] {
 	return func(yield func([]client.Change, error) bool) {
-		for both, err := range bulk.Join(mergedChanges(s.baseline), mergedChanges(s.all), keyOf) {
+		for both, err := range bulk.Join(keys, omit, func(changes *[]client.Change) string { return (*changes)[0].Key }) {
 			if err != nil {
 				yield(nil, err)
 				return
 			}
-			if both[0] != nil && both[1] != nil && !yield(*both[0], nil) {
+			if both[1] == nil && !yield(*both[0], nil) {
 				return
 			}
 		}

@@ -252,7 +252,7 @@ func TestRepeatedRestoreWarnsOfAbsentMergedReplica(t *testing.T) {
 		nodetest.Settle(time.Minute)
 		remover.expect("keyspace restore ks", codeConflict, "--wins")
 		for _, wins := range []string{"missing", "backup --yes"} {
-			out := remover.expect("keyspace restore ks --wins "+wins, codeOK, "adds no late writes.*Start "+cutOff.m.Name()+".*--late-writes.*--as NAME").stderr
+			out := remover.expect("keyspace restore ks --wins "+wins, codeOK, "adds no late writes.*Start "+cutOff.m.Name()+".*--late-writes.*--as NAME.*--allow-stale").stderr
 			if strings.Count(out, "--late-writes") != 1 {
 				t.Errorf("--wins %s: got %s, want --late-writes advised once", wins, out)
 			}
@@ -312,41 +312,101 @@ func TestRestoreKeepsNewValueOfKeyWithLateDelete(t *testing.T) {
 	})
 }
 
-// The new counter never had the copy's value, so the late delete leaves no difference to add.
-func TestAdviceForRecreatedCounterWithLateDelete(t *testing.T) {
+// The late delete leaves a difference to add only if the counter has had the copy's value.
+func TestAdviceForCounterWithLateDelete(t *testing.T) {
+	for name, tc := range map[string]struct{ earlier, wins, advice, want string }{
+		"recreated, backup wins":  {"keyspace ls", "backup", "to compare", "3"},
+		"recreated, missing wins": {"keyspace ls", "missing", "to compare", "3"},
+		"restored":                {"keyspace restore ks", "backup", "from 5 to 0", "8"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				all := bed.cluster.Form(nodetest.Shape{Agents: 2})
+				remover, cutOff := shell{bed, all[0]}, shell{bed, all[1]}
+				remover.do("counter add ks/n 5")
+				nodetest.AwaitConverged(t, "ks", all...)
+				nodetest.Settle(10 * time.Second) // until the initial syncs have ended
+				bed.cutOff("a2", "a1")
+				nodetest.Settle(time.Minute)
+				cutOff.do("del ks/n")
+				remover.do("put ks/a v", "put ks/b v", "keyspace rm ks", tc.earlier)
+				bed.cluster.Net.Heal()
+				nodetest.Settle(time.Minute)
+				remover.do("counter add ks/n 3")
+				remover.expect("keyspace restore ks --yes --wins "+tc.wins, codeOK, `skipped "n": it has a late write.*`+tc.advice)
+				remover.takeCounter(tc.want)
+			})
+		})
+	}
+}
+
+// A late write that has expired deletes its key, so the copy's value must not replace the client's.
+func TestRestoreWithExpiredValuesAndLateWrites(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
 		remover, cutOff := shell{bed, all[0]}, shell{bed, all[1]}
-		remover.do("counter add ks/n 5")
+		remover.do("put ks/k old")
 		nodetest.AwaitConverged(t, "ks", all...)
 		nodetest.Settle(10 * time.Second) // until the initial syncs have ended
 		bed.cutOff("a2", "a1")
 		nodetest.Settle(time.Minute)
-		cutOff.do("del ks/n")
-		remover.do("put ks/a v", "put ks/b v", "keyspace rm ks")
+		cutOff.do("put ks/k late --ttl 100s")
+		remover.do("put ks/short v --ttl 30s", "put ks/a v", "keyspace rm ks")
 		bed.cluster.Net.Heal()
-		nodetest.Settle(time.Minute)
-		remover.do("counter add ks/n 3")
-		remover.expect("keyspace restore ks --wins backup --yes", codeOK, `skipped "n": .*to compare`)
-		remover.takeCounter("3")
+		nodetest.Settle(2 * time.Minute)
+		remover.do("put ks/k since")
+		for range 2 {
+			remover.expect("keyspace restore ks --wins backup --yes", codeOK, "expired value")
+			remover.values("a=v k=since")
+		}
 	})
 }
 
 // Without the stale node, nothing tells the keys that the first restore has written from those of clients.
 func TestRepeatedRestoreWithoutStaleCopy(t *testing.T) {
-	for _, wins := range []string{"missing", "backup"} {
-		t.Run(wins, func(t *testing.T) {
+	for name, tc := range map[string]struct{ wins, meanwhile, want string }{
+		"kept keys get the late writes":      {"missing", "keyspace ls", "changed=new"},
+		"written keys do not get them twice": {"backup", "put ks/changed old", "changed=old deleted=old"},
+	} {
+		t.Run(name, func(t *testing.T) {
 			restoreStaleCopy(t, func(current, stale shell) {
 				stale.m.Stop()
 				nodetest.Settle(time.Minute)
-				current.expect("keyspace restore ks --yes --wins "+wins, codeOK, "adds no late writes")
+				current.expect("keyspace restore ks --yes --wins "+tc.wins, codeOK, "adds no late writes")
+				current.do(tc.meanwhile)
 				stale.m.Start()
 				nodetest.Settle(time.Minute)
 				current.do("keyspace restore ks --late-writes")
-				current.values("changed=new")
+				current.values(tc.want)
 			})
 		})
 	}
+}
+
+// The absent replica has a put that is concurrent with the newly found replica's delete.
+func TestRepeatedRestoreAppliesNoLateDeleteWithoutMergedReplica(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		all := bed.cluster.Form(nodetest.Shape{Agents: 3})
+		remover, early, late := shell{bed, all[0]}, shell{bed, all[1]}, shell{bed, all[2]}
+		remover.do("put ks/k old")
+		nodetest.AwaitConverged(t, "ks", all...)
+		nodetest.Settle(10 * time.Second) // until the initial syncs have ended
+		bed.cutOff("a2", "a1")
+		bed.cutOff("a3", "a1", "a2")
+		nodetest.Settle(time.Minute)
+		early.do("put ks/k concurrent")
+		late.do("del ks/k")
+		remover.do("put ks/own v", "put ks/own v", "keyspace rm ks")
+		bed.cluster.Net.Heal()
+		bed.cutOff("a3", "a1", "a2")
+		nodetest.Settle(time.Minute)
+		remover.do("keyspace restore ks", "del ks/k")
+		early.m.Stop()
+		bed.cluster.Net.Heal()
+		nodetest.Settle(time.Minute)
+		remover.do("keyspace restore ks --wins missing")
+		remover.values("k=old own=v")
+	})
 }
 
 // A newly found replica has the writes of the absent one too. Clients have reverted those since the first restore.
