@@ -88,7 +88,7 @@ func (r *removedRestore) addLateWrites(ctx context.Context, report *KeyspaceRepo
 		}
 		defer set.close()
 	}
-	if set.base == "" || set.partial && r.opts.Wins == WinsMissing { // the kept keys may not have got the base
+	if set.base == "" || set.partial && r.opts.Wins == WinsMissing { // the kept keys may lack the base's writes, so it must not be recorded
 		return nil
 	}
 	if len(set.further) > 0 {

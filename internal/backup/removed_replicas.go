@@ -154,7 +154,7 @@ func (r *removedRestore) warnOfAbsent(nodes []string, partial bool) {
 	switch {
 	case partial:
 		r.conn.Notef("warning: an earlier restore of %s has merged a replica that is unavailable now, so this one adds no late writes, and may omit keys or leave old values and deleted keys. "+
-			"Start %s, and run %s before %s. That does not correct every key, so then compare all keys with those of %s. If the replica is gone permanently, the first command needs %s",
+			"Start %s, and run %s before %s. That does not correct every key, so then compare all keys with those of %s. If the replica is gone permanently, --late-writes needs %s",
 			r.removed.Name, cmp.Or(absent, "that replica's node"), addLate, until, restoreCommand(r.removed, " --as NAME"), r.opts.Names.AllowStale)
 	case absent != "":
 		r.conn.Notef("warning: %s may have writes to %s that no other node had; once they are reachable, run %s before %s", absent, r.removed.Name, addLate, until)
@@ -190,14 +190,17 @@ func mergedKeys(replicas []*original.Replica) iter.Seq2[bulk.KeyState, error] {
 	return bulk.GroupByKey(mergedChanges(replicas, time.Now()))
 }
 
-// mergedChanges yields the changes that create those keys, one key at a time, without the values that had expired by the given time.
-func mergedChanges(replicas []*original.Replica, at time.Time) iter.Seq2[[]client.Change, error] {
+// mergedChanges yields the changes that create those keys, one key at a time. Each key has its value
+// at the first of the given times at which it has one.
+func mergedChanges(replicas []*original.Replica, times ...time.Time) iter.Seq2[[]client.Change, error] {
 	merged := original.Merge(replicas)
 	return func(yield func([]client.Change, error) bool) {
 		for cells, err := range merged {
 			var changes []client.Change
-			if err == nil {
-				changes, err = keyspace.Undo{}.Changes(cells, at.UnixMilli())
+			for _, at := range times {
+				if err == nil && len(changes) == 0 {
+					changes, err = keyspace.Undo{}.Changes(slices.Clone(cells), at.UnixMilli()) // it filters in place
+				}
 			}
 			if (len(changes) > 0 || err != nil) && !yield(changes, err) {
 				return
@@ -208,14 +211,11 @@ func mergedChanges(replicas []*original.Replica, at time.Time) iter.Seq2[[]clien
 
 // survivingChanges yields the changes that create the keys of the baseline, except the keys that a further replica has deleted.
 // Writing such a key would replace a client's value with one that addLateWrites then deletes.
-// Like the copy, the changes include the values that have expired since removedAt, so that the restore counts them.
+// Like the copy, the changes include the keys that have expired since removedAt, so that the restore counts them.
 func (s *replicaSet) survivingChanges(removedAt time.Time) iter.Seq2[[]client.Change, error] {
 	now := time.Now()
-	if removedAt.After(now) { // the remover's clock was ahead
-		removedAt = now
-	}
 	deleted := exceptKeys(mergedChanges(s.baseline, now), mergedChanges(s.all, now))
-	return exceptKeys(mergedChanges(s.baseline, removedAt), deleted)
+	return exceptKeys(mergedChanges(s.baseline, now, removedAt), deleted)
 }
 
 // exceptKeys yields the changes of the keys that are not in omit. Both sequences have one key at a time.

@@ -253,8 +253,8 @@ func TestRepeatedRestoreWarnsOfAbsentMergedReplica(t *testing.T) {
 		remover.expect("keyspace restore ks", codeConflict, "--wins")
 		for _, wins := range []string{"missing", "backup --yes"} {
 			out := remover.expect("keyspace restore ks --wins "+wins, codeOK, "adds no late writes.*Start "+cutOff.m.Name()+".*--late-writes.*--as NAME.*--allow-stale").stderr
-			if strings.Count(out, "--late-writes") != 1 {
-				t.Errorf("--wins %s: got %s, want --late-writes advised once", wins, out)
+			if strings.Count(out, "--late-writes'") != 1 {
+				t.Errorf("--wins %s: got %s, want that command advised once", wins, out)
 			}
 		}
 		heal()
@@ -341,6 +341,7 @@ func TestAdviceForCounterWithLateDelete(t *testing.T) {
 }
 
 // A late write that has expired deletes its key, so the copy's value must not replace the client's.
+// A value that has expired since the removal uncovers a concurrent one.
 func TestRestoreWithExpiredValuesAndLateWrites(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		all := bed.cluster.Form(nodetest.Shape{Agents: 2})
@@ -350,14 +351,15 @@ func TestRestoreWithExpiredValuesAndLateWrites(t *testing.T) {
 		nodetest.Settle(10 * time.Second) // until the initial syncs have ended
 		bed.cutOff("a2", "a1")
 		nodetest.Settle(time.Minute)
-		cutOff.do("put ks/k late --ttl 100s")
-		remover.do("put ks/short v --ttl 30s", "put ks/a v", "keyspace rm ks")
+		cutOff.do("put ks/k late --ttl 100s", "put ks/concurrent permanent")
+		remover.do("put ks/short v --ttl 30s", "put ks/concurrent newer --ttl 30s", "put ks/a v", "keyspace rm ks")
 		bed.cluster.Net.Heal()
 		nodetest.Settle(2 * time.Minute)
 		remover.do("put ks/k since")
 		for range 2 {
 			remover.expect("keyspace restore ks --wins backup --yes", codeOK, "expired value")
-			remover.values("a=v k=since")
+			remover.values("a=v concurrent=permanent k=since")
+			remover.do("del ks/concurrent")
 		}
 	})
 }
