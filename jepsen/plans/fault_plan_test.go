@@ -90,6 +90,7 @@ var fixedPlans = map[string]string{
 	"a token command at a cut-off server":  "secured servers=2 agents=0 rotate-token+lagging",
 	"an old node after a restore":          "secured servers=1 agents=2 workloads=keys,counters,sets old-node",
 	"maps in a partition":                  "secured servers=1 agents=1 workloads=watched-maps,keys,strong-keys fault/cut+agent+long remove/keys",
+	"a relay that leaves after a fault":    "open servers=3 agents=0 fault/bridge+restart+long rename:4+leader+zoned+hurry",
 	"an element that two nodes share":      "open servers=1 agents=1 workloads=shared-elements upgrade reload:1 grow:1+agent leave:1+agent",
 }
 

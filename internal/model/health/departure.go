@@ -112,7 +112,8 @@ func (f *Facts) CheckRelay(server string) error {
 	if len(cut) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w, and %s is the only relay between the other voters of %s; first start another server that they can dial", ErrNeeded, server, Describe(cut))
+	return fmt.Errorf("%w, and %s is the only relay between the other voters of %s; "+
+		"let them reach each other, or start another server that they can dial, and then run 'meshkv wait --safe-to-stop'", ErrNeeded, server, Describe(cut))
 }
 
 // Losses describes what the cluster would lose, such as data or a quorum, if the server
