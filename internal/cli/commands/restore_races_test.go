@@ -1,14 +1,18 @@
 package commands
 
 import (
+	"context"
 	"errors"
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
 )
 
@@ -27,21 +31,38 @@ func onceStrong(t *testing.T, m *nodetest.Machine, write func(client.Keyspace)) 
 	return writer.Wait
 }
 
+// A client writes after the restore has found the keyspace empty, and just before it writes the keys.
 func TestRestoreKeepsWriteThatRacesWithIt(t *testing.T) {
-	for _, source := range []string{"removal", "file"} {
+	for source, restore := range map[string]func(ctx context.Context, c *bulk.Conn, file string) (*backup.Report, error){
+		"removal": func(ctx context.Context, c *bulk.Conn, _ string) (*backup.Report, error) {
+			return backup.RestoreRemoved(ctx, c, "ks", backup.RemovedOptions{})
+		},
+		"file": func(ctx context.Context, c *bulk.Conn, file string) (*backup.Report, error) {
+			r, err := backup.OpenRestore(bulk.Input{Path: file}, backup.RestoreOptions{})
+			if err != nil {
+				return nil, err
+			}
+			defer r.Close()
+			return r.Run(ctx, c)
+		},
+	} {
 		t.Run(source, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
 				m := bed.singleServer("s1")
 				server, file := shell{bed, m}, filepath.Join(t.TempDir(), "backup")
 				server.do("keyspace create ks --mode strong", "put ks/a old", "put ks/owner old", "backup "+file, "keyspace rm ks")
-				m.Disk.SetDelay(20 * time.Millisecond)
-				wait := onceStrong(t, m, func(ks client.Keyspace) {
-					if _, err := ks.Put(t.Context(), "owner", []byte("new"), &client.PutOptions{IfAbsent: true}); err != nil {
-						t.Errorf("the put was too late to race with the restore: %v", err)
+				var raced atomic.Bool
+				conn := &bulk.Conn{Caller: callHook{m.Client(nil), func(c *client.Call) {
+					if c.Op != client.OpStrong || !c.Changes() || raced.Swap(true) {
+						return
 					}
-				})
-				server.do(map[string]string{"removal": "keyspace restore ks", "file": "restore " + file}[source])
-				wait()
+					if _, err := client.NewKeyspace(m.Client(nil), "ks").Put(t.Context(), "owner", []byte("new"), &client.PutOptions{IfAbsent: true}); err != nil {
+						t.Errorf("put: %v", err)
+					}
+				}}}
+				if _, err := restore(t.Context(), conn, file); err != nil {
+					t.Fatal(err)
+				}
 				server.values("a=old owner=new")
 			})
 		})
