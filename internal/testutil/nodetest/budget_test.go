@@ -119,7 +119,9 @@ func (b *budgets) checkPositions() {
 func (b *budgets) checkSpacedWrites() {
 	const writes, apart = 6, 10 * time.Second
 	const window = writes*apart + time.Minute
-	idle := b.measure(b.all, func() { nodetest.Settle(window) }).only(`"app"`).sum(frames)
+	// Hellos do not count. Writes cause none, and their number varies from window to window.
+	count := func(s sample) float64 { return s.sum(messages) - s.only(`kind="hello"`).sum(messages) }
+	idle := count(b.measure(b.all, func() { nodetest.Settle(window) }).only(`"app"`))
 	writer := b.all[4].Node
 	for _, tree := range []string{"planned", "learned"} {
 		cost := b.measure(b.all, func() {
@@ -129,9 +131,8 @@ func (b *budgets) checkSpacedWrites() {
 			}
 			nodetest.Settle(time.Minute)
 		}).only(`"app"`)
-		// Summaries and hellos have random timers, so the idle traffic differs between windows, and
-		// the result ranges from about 2.1 to 3.1. Announcing a write on every link costs 10 or more.
-		b.limit("frames for a write on a "+tree+" tree", (cost.sum(frames)-idle)/writes, 3.5, cost)
+		// Summaries have random timers, so the result ranges from about 3 to 4. Announcing a write on every link costs 10 or more.
+		b.limit("messages for a write on a "+tree+" tree", (count(cost)-idle)/writes, 5, cost)
 		for range writes {
 			put(b.t, writer, "app", "teaches the tree", "v", nil)
 			nodetest.Settle(time.Second)
