@@ -319,7 +319,7 @@ func (r *operatorRun) rename(s operator.Step) (skipped string) {
 	r.join(true, s)
 	if !r.leave(old) {
 		r.settle()
-		r.awaitSafeToStop(old) // a healthy cluster may still use old as a relay, just after a fault
+		time.Sleep(time.Minute) // as the refusal advises: just after a fault, a healthy cluster may still use old as a relay
 		if !r.leave(old) {
 			r.failf(operator.Stuck, "%s cannot leave a healthy cluster, although a new server has joined", old.name)
 		}

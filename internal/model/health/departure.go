@@ -113,7 +113,7 @@ func (f *Facts) CheckRelay(server string) error {
 		return nil
 	}
 	return fmt.Errorf("%w, and %s is the only relay between the other voters of %s; "+
-		"let them reach each other, or start another server that they can dial, and then run 'meshkv wait --safe-to-stop'", ErrNeeded, server, Describe(cut))
+		"let them reach each other, or start another server that they can dial, and try again after a minute", ErrNeeded, server, Describe(cut))
 }
 
 // Losses describes what the cluster would lose, such as data or a quorum, if the server
