@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/testutil/nodetest"
@@ -44,6 +45,7 @@ func TestMaintenanceReportsThatItIsNotOnDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		a := bed.newAgent("a1").withFlags("--service-files", dir).start()
+		synctest.Wait() // or the catalog's first heartbeat could recreate the directory below
 		a.sys.machine.Disk.SetFree(0)
 		defer a.sys.machine.Disk.SetFree(nodetest.DiskSize)
 		store := filepath.Join(a.sys.machine.Disk.Dir, "services") // not even an empty file can be created there
