@@ -108,7 +108,7 @@ type KeyspaceReport struct {
 // Backup writes a backup of the cluster to w, in the format of "meshkv backup". It holds a
 // point-in-time snapshot of each keyspace with its settings and allocation pools, and the
 // revocations and permissions of a secured cluster. It omits ephemeral keys, lease sessions,
-// locks and the CA's private key.
+// locks, the losing values of concurrent writes and the CA's private key.
 //
 // If only some keyspaces are unavailable, Backup writes a valid backup of the others, and
 // returns both a report and an error. After any other error the report is nil, and the output

@@ -186,9 +186,9 @@ func (n *Node) RemovedKeyspaces(ctx context.Context, name string) ([]client.Remo
 }
 
 // RestoreKeyspace undoes the last removal of a keyspace, within its history period. Like [Node.Restore],
-// it restores keys, settings and pools, but no locks, lease sessions or ephemeral keys, and new fencing
-// tokens are higher than all earlier ones. It ignores o.Keyspaces. In a secured cluster, it works
-// only at a server.
+// it restores keys, settings and pools, but no locks, lease sessions, ephemeral keys or losing values of
+// concurrent writes, and new fencing tokens are higher than all earlier ones. It ignores o.Keyspaces.
+// In a secured cluster, it works only at a server.
 //
 // The report's warnings list the keys that it has left out, and the nodes that may have further writes.
 //

@@ -30,6 +30,7 @@ func (a *app) keyspaceRestoreCommand() *cobra.Command {
 		Short: "Undo the removal of a keyspace, within its history period",
 		Long: "Undo 'keyspace rm'. This works within the keyspace's history period; 'keyspace ls --removed' lists the candidates. It restores\n" +
 			"the mode, settings, pools, and keys of every type with their expiry times, but no locks, lease sessions or ephemeral keys.\n" +
+			"Of concurrent writes to a value, it restores only the winner.\n" +
 			"The history from before the removal returns too, so earlier changes can still be undone.\n" +
 			"The revisions and fencing tokens of a strong keyspace continue above all earlier ones. This requires admin, read and write permission,\n" +
 			"and in a secured cluster must be sent to a server.\n\n" +
