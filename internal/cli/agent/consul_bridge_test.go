@@ -88,7 +88,9 @@ func (h *bridgedHost) expect(period time.Duration, want ...string) {
 	for end := time.Now().Add(period); time.Now().Before(end); got = append(got, state) {
 		state, index = h.query(index, time.Until(end))
 	}
-	if got = slices.Compact(got); !slices.Equal(got, want) {
+	nodetest.Settle(0) // the bridge may poll at this instant, and must not see the test's next change yet
+	state, _ = h.query(0, 0)
+	if got = slices.Compact(append(got, state)); !slices.Equal(got, want) {
 		h.t.Fatalf("got the states %q, want %q", got, want)
 	}
 }
