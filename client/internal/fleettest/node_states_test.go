@@ -496,6 +496,37 @@ func TestStrongHandleCreatesNoEventualKeyspace(t *testing.T) {
 	})
 }
 
+func TestStrongHandleRejectsEventualKeyspace(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		ctx, agent := t.Context(), c.Form(nodetest.Shape{Servers: 1, Agents: 1})[1]
+		valueOf(valueOf(agent.Node.Keyspace(ctx, "jobs")).Put(ctx, "k", nil, nil))
+		nodetest.Settle(10 * time.Second)
+		jobs := valueOf(agent.Client(nil).Strong(ctx, "jobs"))
+		errs := make(map[string]error)
+		_, errs["Put"] = jobs.Put(ctx, "other", nil, nil)
+		_, errs["Get"] = jobs.Get(ctx, "k", nil)
+		_, errs["Update"] = jobs.Update(ctx, []client.Change{{Verb: client.VerbPut, Key: "other"}}, nil)
+		for _, err := range jobs.List(ctx, "", nil) {
+			errs["List"] = err
+		}
+		w, err := jobs.Watch(ctx, "", nil)
+		if err == nil {
+			defer w.Close()
+			_, err = w.Next(ctx)
+		}
+		errs["Watch"] = err
+		for call, err := range errs {
+			if !errors.Is(err, client.ErrNeedsStrong) {
+				t.Errorf("%s: got %v, want ErrNeedsStrong", call, err)
+			}
+		}
+		// The released CLI relies on this.
+		if n, err := client.DeletePrefix(ctx, jobs, ""); n != 1 || err != nil {
+			t.Errorf("DeletePrefix: got %d and %v, want 1 deleted key", n, err)
+		}
+	})
+}
+
 func TestStrongMapWaitsAtNodeThatMissedTheCreation(t *testing.T) {
 	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
 		ctx := t.Context()

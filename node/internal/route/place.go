@@ -100,6 +100,9 @@ func (r *Router) placeInMemory(c *client.Call) client.Keyspace {
 		return nil
 	}
 	if replica := r.cfg.Replicas.Get(c.Keyspace); replica != nil && !replica.Shadowed() {
+		if c.ExpectStrong { // checkExpectation decides
+			return nil
+		}
 		t := target{router: r, name: c.Keyspace}
 		ks, _ := t.placeAtOnce(replica, false, false)
 		return ks

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -161,11 +162,26 @@ func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
 	if err := r.checkKnowsStrong(ctx, c.Keyspace); err != nil {
 		return err
 	}
-	// An existing eventual keyspace accepts the write, because "meshkv del --prefix" relies on that.
-	if name := c.Keyspace; c.Changes() && !holdings.IsSystem(name) && !r.cfg.Replicas.Discover(name) && !r.cfg.Strong.IsStrong(name) {
+	switch name := c.Keyspace; {
+	case holdings.IsSystem(name), r.cfg.Strong.IsStrong(name):
+	case r.cfg.Strong.IsEventual(name) && !isPartOfDeletePrefix(c):
+		return fmt.Errorf("%w: %s is eventual; open it with Keyspace, or use a keyspace that was created with mode strong", client.ErrNeedsStrong, name)
+	case c.Changes() && !r.cfg.Replicas.Discover(name):
 		return r.ConfirmMissing(ctx, name, fmt.Errorf("%w: %s", r.cfg.Replicas.MissingError(name), oldmessage.CreateStrong))
 	}
 	return nil
+}
+
+// isPartOfDeletePrefix reports whether client.DeletePrefix makes such a call. Released versions of
+// "meshkv del --prefix" pass it a client.Strong for an eventual keyspace too.
+func isPartOfDeletePrefix(c *client.Call) bool {
+	switch c.Op {
+	case client.OpList:
+		return c.List != nil && c.List.KeysOnly
+	case client.OpUpdate:
+		return !slices.ContainsFunc(c.Steps, func(s client.Change) bool { return s.Verb != client.VerbDelete })
+	}
+	return c.Op == client.OpDelete
 }
 
 // createConfigured creates a missing strong keyspace if the node is configured to create it
