@@ -45,7 +45,7 @@ var layers = [][]string{
 	{"/internal/services...", "/internal/backup...", "/internal/scratch", "/internal/startup"},
 	{"/internal/format..."},
 	{"/keyspace...", "/ui"},
-	{"/consensus...", "/gossip..."},
+	{"/consensus...", "/gossip...", "/internal/fingerprint"},
 	{"/storage...", "/client..."},
 	{"/trust..."},
 	{"/internal/model..."},

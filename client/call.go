@@ -65,7 +65,8 @@ type Call struct {
 	// ExpectStrong marks a call on keys that was made through a [Strong]. A node that cannot tell
 	// yet whether the keyspace exists returns ErrJoining, instead of treating it as a new eventual
 	// keyspace. Nodes of version 0.4 or earlier ignore the field. Since version 0.6, such a call
-	// never creates an eventual keyspace.
+	// never creates an eventual keyspace. In an existing one it fails with ErrNeedsStrong, unless it only
+	// lists or deletes keys, as [DeletePrefix] does.
 	ExpectStrong bool
 
 	// OnlyMissing makes an OpUpdate fail with ErrConflict if one of its keys exists at the node that
@@ -75,6 +76,9 @@ type Call struct {
 	// the equal value, elements, fields, capacity and deadline that the key already has, and a full log evicts the update's entries before newer ones.
 	// Without OnlyMissing, the update continues the restore of a key that needs several updates.
 	Combine *undo.Combine
+	// IfFingerprint, if not 0, makes an OpUpdate fail with ErrConflict unless the contents that it would replace have this
+	// hash at the node that executes it. It exists for restores. Nodes of version 0.5 or earlier ignore the field.
+	IfFingerprint uint64
 
 	// Author says who has made a write that one node forwards to another, for the keyspace's
 	// history. In the call of a client, nodes ignore any value other than the mark of a restore.
@@ -270,7 +274,7 @@ func (c *Call) Scopes() []Scope {
 		if c.Update != nil && c.Update.Override {
 			scopes = append(scopes, Scope{Right: RightAdmin, Keyspace: c.Keyspace})
 		}
-		if c.OnlyMissing || c.Combine != nil {
+		if c.condition() != (op.Condition{}) {
 			for i := range c.Steps {
 				scopes = append(scopes, Scope{Right: RightRead, Keyspace: c.Keyspace, Key: c.Steps[i].Key})
 			}

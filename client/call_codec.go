@@ -341,13 +341,18 @@ func (c *coder) typed(v *Call, layout op.Request) {
 		o := orNew(c, &v.Update)
 		extra := 0
 		if v.Combine != nil {
-			extra = 2
+			extra = 3
+		} else if v.IfFingerprint != 0 {
+			extra = 1
 		}
 		outer := c.open(4, extra)
 		c.bits(bit{flagDurable, &o.Durable}, bit{flagOverride, &o.Override}, bit{flagExpectStrong, &v.ExpectStrong}, bit{flagIfAbsent, &v.OnlyMissing})
 		text(c, &o.After)
 		c.acks(&o.Acks)
 		each(c, &v.Steps, (*coder).change)
+		if c.has(1) {
+			number(c, &v.IfFingerprint)
+		}
 		if c.has(2) {
 			combine := orNew(c, &v.Combine)
 			number(c, &combine.LastWriter)

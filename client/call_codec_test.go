@@ -113,6 +113,9 @@ func genCall(t *rapid.T) Call {
 	case OpUpdate:
 		c.Update = &UpdateOptions{Durable: on("durable"), Acks: genAcks(t), Override: on("override"), After: genToken(t), Token: genOut(t)}
 		c.OnlyMissing = on("only missing")
+		if on("fingerprint") {
+			c.IfFingerprint = rapid.Uint64().Draw(t, "fingerprint")
+		}
 		if on("combine") {
 			c.Combine = &undo.Combine{LastWriter: rapid.Uint64().Draw(t, "last writer"), SavedMs: rapid.Int64().Draw(t, "saved")}
 		}

@@ -158,8 +158,8 @@ func (c *Call) On(ctx context.Context, ks Keyspace) (r Reply, err error) {
 		d, err = ks.Delete(ctx, c.Key, c.Delete)
 		r.Deleted, r.Version = d.Deleted, d.Version
 	case OpUpdate:
-		if c.OnlyMissing || c.Combine != nil {
-			ctx = op.WithCondition(ctx, op.Condition{OnlyMissing: c.OnlyMissing, Combine: c.Combine})
+		if condition := c.condition(); condition != (op.Condition{}) {
+			ctx = op.WithCondition(ctx, condition)
 		}
 		r.Version, err = ks.Update(ctx, c.Steps, c.Update)
 	case OpView:
@@ -214,4 +214,9 @@ func (e *Element) size() int {
 		n += len(p) + 2
 	}
 	return n
+}
+
+// condition returns the condition of an OpUpdate, which is the zero value if it has none.
+func (c *Call) condition() op.Condition {
+	return op.Condition{OnlyMissing: c.OnlyMissing, Combine: c.Combine, IfFingerprint: c.IfFingerprint}
 }

@@ -3,10 +3,12 @@ package keyspace
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
+	"github.com/meshkv/meshkv/internal/fingerprint"
 	"github.com/meshkv/meshkv/internal/model/managed"
 	"github.com/meshkv/meshkv/internal/model/op"
 )
@@ -26,6 +28,12 @@ type conditionFilter struct {
 
 // apply returns the changes to execute. Those of one key must be adjacent.
 func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error) {
+	if f.IfFingerprint != 0 && f.k.fingerprint(changes, f.nowMs) != f.IfFingerprint {
+		return nil, fmt.Errorf("%w: a key of the update has changed", client.ErrConflict)
+	}
+	if !f.OnlyMissing && f.Combine == nil {
+		return changes, nil
+	}
 	missing := make([]client.Change, 0, len(changes))
 	var shown *crdt.Cell
 	removes, keptValue := 0, false
@@ -53,6 +61,17 @@ func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error)
 		keptValue = omitted && c.Verb == client.VerbPut
 	}
 	return missing, nil
+}
+
+// fingerprint hashes the contents that changes would replace. The caller must hold k.mu.
+func (k *Keyspace) fingerprint(changes []client.Change, nowMs int64) uint64 {
+	return fingerprint.Of(changes, func(key string) []client.Change {
+		e := keyEncoder{visible: func(res *crdt.Resolution, c *crdt.Cell) bool { return k.visibleIn(res, c, nowMs) }}
+		if _, _, err := e.appendChanges(slices.SortedFunc(slices.Values(k.index.ByKey(key)), crdt.ComparePaths)); err != nil {
+			return []client.Change{{Key: key}} // no listing has an unreadable key, so this matches none
+		}
+		return e.changes
+	})
 }
 
 // setsFlagsOf reports whether c changes the Consul flags of key.

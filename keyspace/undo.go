@@ -88,6 +88,13 @@ func (u Undo) Cells(key string) []*crdt.Cell {
 	return u.k.index.ByKey(key)
 }
 
+// Fingerprint hashes the whole contents of key; see client.Call.IfFingerprint.
+func (u Undo) Fingerprint(key string, nowMs int64) uint64 {
+	u.k.mu.Lock()
+	defer u.k.mu.Unlock()
+	return u.k.fingerprint([]client.Change{{Verb: client.VerbDelete, Key: key}}, nowMs)
+}
+
 // CellsAt returns the live cells of key that have the given path.
 func (u Undo) CellsAt(key, path string) []*crdt.Cell {
 	u.k.mu.Lock()

@@ -159,6 +159,7 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 		}
 		return changed
 	}
+	m.IfChanged = func(want *bulk.KeyState) undo.Reason { return r.changedReason(&late, want) }
 	err := errors.Join(m.Run(ctx, have, merged, r.part.Count.Keys), lateErr)
 	report.addCounts(&m)
 	if n := m.Put + m.Deleted; n > 0 {

@@ -47,7 +47,9 @@ func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []
 	request := s.next.Undo
 	request.Counters = &undo.Counters{OnlyMissing: s.merger.OnlyMissing, Combine: s.merger.Combine}
 	for _, w := range batch {
-		request.Counters.Values = append(request.Counters.Values, undo.Counter{Key: []byte(w.Key), N: w.Want.Number, Deadline: w.Want.Deadline})
+		whole := []client.Change{{Verb: client.VerbDelete, Key: w.Key}}
+		request.Counters.Values = append(request.Counters.Values,
+			undo.Counter{Key: []byte(w.Key), N: w.Want.Number, Deadline: w.Want.Deadline, IfFingerprint: fingerprintOf(whole, w)})
 	}
 	var page client.Past
 	err = retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() (err error) {
@@ -79,6 +81,8 @@ func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []
 			if done, err = s.plain.Apply(ctx, []*repair.Write{w}); err != nil {
 				return applied, err
 			}
+		case k.Reason == undo.Changed && w.IfChanged != "":
+			w.Skip(w.IfChanged)
 		default: // the node has already planned it again
 			w.Skip(k.Reason)
 		}

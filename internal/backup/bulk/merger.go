@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -34,6 +35,9 @@ type Merger struct {
 	// Skip, if not nil, is called for each key with the changes that would turn have into want.
 	// If it returns true, the key is left alone.
 	Skip func(have, want KeyState, changes []client.Change) bool
+	// IfChanged, if not nil, protects the keys of an eventual keyspace that clients change after the listing. It is called
+	// after Skip has accepted a key, and returns the reason for listing that key if its write is then rejected.
+	IfChanged func(want *KeyState) undo.Reason
 
 	// Run sets these fields, even if it fails.
 	repair.Counts
@@ -50,7 +54,7 @@ type Merger struct {
 // writes the differences. Both must be in byte order. total is the number of keys in want.
 func (m *Merger) Run(ctx context.Context, have, want iter.Seq2[KeyState, error], total int) error {
 	defer m.Conn.ShowProgress("")
-	m.skips = m.SkipList(m.DryRun || m.Combine != nil) // a later dry run would find the keyspace occupied
+	m.skips = m.SkipList(m.DryRun || m.Combine != nil || m.IfChanged != nil) // a later dry run would not list the same keys
 	defer m.skips.Close()
 	m.queue = newQueue(ctx, m)
 	seen := 0
@@ -111,6 +115,7 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	}
 	switch {
 	case w.Action != "" && !m.DryRun:
+		m.guard(w, have, want)
 		return m.queue.add(w)
 	case w.Action != "", w.Skipped != "":
 		m.count(w)
@@ -120,6 +125,17 @@ func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 		m.Equal++
 	}
 	return nil
+}
+
+// guard implements Merger.IfChanged for the write w, which was planned from the state listed.
+func (m *Merger) guard(w *repair.Write, listed, want *KeyState) {
+	if m.IfChanged == nil {
+		return
+	}
+	w.IfChanged = m.IfChanged(want)
+	for _, c := range listed.Changes {
+		w.Listed = append(w.Listed, c.Change)
+	}
 }
 
 // nodeDecides reports whether a listed key is written as if it were missing, so that the node applies Combine.
@@ -142,6 +158,9 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 			m.Left++
 			return nil
 		}
+		if whole.Action == "" || !slices.ContainsFunc(part.Changes, changesDeadline) { // an earlier step may have ended the deadline
+			m.guard(part, h, want)
+		}
 		part.Exists = have.exists() || whole.Action != ""
 		whole.Action = undo.Put
 		if m.DryRun {
@@ -150,7 +169,7 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 		if err := m.queue.writeNow(part); err != nil {
 			return err
 		}
-		if !part.Applied { // a client has just created the key
+		if !part.Applied { // a client has just written the key
 			whole.Skip(part.Skipped)
 			m.count(whole)
 			return nil
@@ -168,9 +187,15 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 	return nil
 }
 
+func changesDeadline(c client.Change) bool {
+	return c.Verb == client.VerbExpire || c.Verb == client.VerbPersist
+}
+
 // replan updates a write whose key another client has changed since the listing.
 func (m *Merger) replan(w *repair.Write) {
 	switch {
+	case w.IfChanged != "":
+		w.Skip(w.IfChanged)
 	case m.Combine != nil:
 		w.Skip(undo.Appeared)
 	case m.OnlyMissing && w.Exists, w.Action == undo.Delete && !w.Exists:

@@ -12,14 +12,16 @@ import (
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
 	"github.com/meshkv/meshkv/internal/base/oldmessage"
+	"github.com/meshkv/meshkv/internal/fingerprint"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/model/op"
 )
 
 // replicationTimeout is how long an update waits for the other replicas; see Merger.AwaitReplicas.
 const replicationTimeout = 10 * time.Second
 
 // updates is the repair.Store that writes to an eventual keyspace through its API. A write has a
-// condition only if the Merger adds missing keys. It is safe for concurrent use.
+// condition only if the Merger adds missing keys, or has IfChanged. It is safe for concurrent use.
 type updates struct {
 	merger   *Merger
 	skipAcks atomic.Bool // set once a member is too slow or down; later updates do not wait for replication
@@ -27,16 +29,16 @@ type updates struct {
 }
 
 // Apply implements repair.Store. It halves a batch that does not fit in one update, removes too many
-// values, or has a key that has been created meanwhile.
+// values, or has a key that has been written meanwhile.
 func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []bool, err error) {
 	var changes []client.Change
 	for _, w := range batch {
 		changes = append(changes, w.Changes...)
 	}
-	onlyMissing := s.isConditional(batch[0])
-	mixed := slices.ContainsFunc(batch, func(w *repair.Write) bool { return s.isConditional(w) != onlyMissing })
+	first := op.Condition{OnlyMissing: s.onlyMissing(batch[0]), IfFingerprint: fingerprintOf(changes[:fitting(changes)], batch...)}
+	mixed := slices.ContainsFunc(batch, func(w *repair.Write) bool { return s.onlyMissing(w) != first.OnlyMissing })
 	if len(batch) == 1 || !mixed && fitting(changes) == len(changes) {
-		err := s.write(ctx, changes, onlyMissing)
+		err := s.write(ctx, changes, first)
 		if len(batch) == 1 && batch[0].Have.Kind == crdt.KindLog {
 			err = s.shortenLog(ctx, batch[0], err)
 		}
@@ -44,7 +46,7 @@ func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []b
 		case err == nil:
 			return slices.Repeat([]bool{true}, len(batch)), nil
 		case len(batch) > 1 && errors.Is(err, client.ErrTooLarge):
-		case !onlyMissing || !errors.Is(err, client.ErrConflict):
+		case first == (op.Condition{}) || !errors.Is(err, client.ErrConflict):
 			return nil, err
 		case len(batch) == 1:
 			batch[0].Exists = true
@@ -66,56 +68,68 @@ const maxShortenings = 16
 // update can delete. Lowering the capacity removes as many as possible.
 func (s *updates) shortenLog(ctx context.Context, w *repair.Write, err error) error {
 	for i := 0; i < maxShortenings && oldmessage.TooManyRemovals.In(err); i++ {
-		if err = s.write(ctx, []client.Change{{Verb: client.VerbLogCap, Key: w.Key, N: 1}}, false); err == nil {
-			err = s.write(ctx, w.Changes, false)
+		if err = s.write(ctx, []client.Change{{Verb: client.VerbLogCap, Key: w.Key, N: 1}}, op.Condition{}); err == nil {
+			err = s.write(ctx, w.Changes, op.Condition{})
 		}
 	}
 	return err
 }
 
-func (s *updates) isConditional(w *repair.Write) bool {
+func (s *updates) onlyMissing(w *repair.Write) bool {
 	return s.merger.Combine != nil || s.merger.OnlyMissing && !w.Exists
 }
 
-// write executes changes in as many updates as they need. Only the first has OnlyMissing.
-func (s *updates) write(ctx context.Context, changes []client.Change, onlyMissing bool) error {
+// fingerprintOf returns client.Call.IfFingerprint for an update that has changes of the given writes.
+func fingerprintOf(update []client.Change, writes ...*repair.Write) uint64 {
+	if writes[0].IfChanged == "" {
+		return 0
+	}
+	listed := make(map[string][]client.Change, len(writes))
+	for _, w := range writes {
+		listed[w.Key] = w.Listed
+	}
+	return fingerprint.Of(update, func(key string) []client.Change { return listed[key] })
+}
+
+// write executes changes in as many updates as they need. Only the first has the condition.
+func (s *updates) write(ctx context.Context, changes []client.Change, condition op.Condition) error {
 	for len(changes) > 0 {
 		n := fitting(changes)
-		if err := retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() error { return s.updateFlagged(ctx, changes[:n], onlyMissing) }); err != nil {
+		if err := retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() error { return s.updateFlagged(ctx, changes[:n], condition) }); err != nil {
 			return err
 		}
-		changes, onlyMissing = changes[n:], false
+		changes, condition = changes[n:], op.Condition{}
 	}
 	return nil
 }
 
 // updateFlagged is like update. A client that may write only some keys writes them without their
 // Consul flags, as its puts do.
-func (s *updates) updateFlagged(ctx context.Context, changes []client.Change, onlyMissing bool) error {
+func (s *updates) updateFlagged(ctx context.Context, changes []client.Change, condition op.Condition) error {
 	m := s.merger
 	if !slices.ContainsFunc(changes, m.isFlags) {
-		return s.update(ctx, changes, onlyMissing)
+		return s.update(ctx, changes, condition)
 	}
 	if !s.noFlags.Load() {
-		if err := s.update(ctx, changes, onlyMissing); !errors.Is(err, client.ErrDenied) {
+		if err := s.update(ctx, changes, condition); !errors.Is(err, client.ErrDenied) {
 			return err
 		}
 	}
 	if changes = slices.DeleteFunc(slices.Clone(changes), m.isFlags); len(changes) == 0 {
 		return nil
 	}
-	err := s.update(ctx, changes, onlyMissing)
+	err := s.update(ctx, changes, condition)
 	if err == nil && !s.noFlags.Swap(true) {
 		m.Conn.Notef("warning: the keys are written without their Consul flags, which require write permission on %s/%s", m.Name(), consulmount.FlagsKey)
 	}
 	return err
 }
 
-func (s *updates) update(ctx context.Context, changes []client.Change, onlyMissing bool) error {
+func (s *updates) update(ctx context.Context, changes []client.Change, condition op.Condition) error {
 	m := s.merger
 	call := &client.Call{
 		Op: client.OpUpdate, Keyspace: m.Name(), Steps: changes, Update: &client.UpdateOptions{Override: m.Override},
-		OnlyMissing: onlyMissing, Combine: m.Combine, Author: author.Restore,
+		OnlyMissing: condition.OnlyMissing, IfFingerprint: condition.IfFingerprint, Combine: m.Combine, Author: author.Restore,
 	}
 	if m.AwaitReplicas && !s.skipAcks.Load() {
 		var cancel context.CancelFunc

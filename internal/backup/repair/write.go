@@ -22,6 +22,10 @@ type Write struct {
 	Owner, WantOwner managed.Kind
 	// Changes is the plan as an update, for a store that cannot write cells.
 	Changes []client.Change
+	// IfChanged, if not empty, is the reason to skip the write if the contents that Changes would
+	// replace are no longer those in Listed. Both fields are used only in an eventual keyspace.
+	IfChanged undo.Reason
+	Listed    []client.Change
 	// Entry is used only in a strong keyspace.
 	Entry Entry
 	// Applied is set by [Apply].

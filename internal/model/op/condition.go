@@ -8,8 +8,9 @@ import (
 
 // A Condition holds the fields of a client.Call that limit what an update replaces.
 type Condition struct {
-	OnlyMissing bool
-	Combine     *undo.Combine
+	OnlyMissing   bool
+	Combine       *undo.Combine
+	IfFingerprint uint64
 }
 
 type conditionKey struct{}

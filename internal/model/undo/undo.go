@@ -58,6 +58,8 @@ type Counter struct {
 	Key      []byte `json:"key"`
 	N        int64  `json:"n"`
 	Deadline int64  `json:"deadline,omitempty"` // in Unix milliseconds; 0 means never
+	// IfFingerprint, if not 0, skips the key unless its contents have this hash; see client.Call.IfFingerprint.
+	IfFingerprint uint64 `json:"if_fingerprint,omitempty"`
 }
 
 // Write holds the options of client.OpUndo.

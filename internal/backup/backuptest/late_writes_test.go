@@ -1,0 +1,158 @@
+package backuptest
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/meshkv/meshkv/client"
+	"github.com/meshkv/meshkv/internal/backup"
+	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/testutil/nodetest"
+)
+
+// A lateCase is a key that a node has changed while it was cut off from the removal of the keyspace.
+type lateCase struct {
+	key           string
+	initial, late []client.Change
+	racing        []client.Change // of a client, after the restore has listed the keys
+	disjoint      bool            // the racing changes leave room for the late ones
+}
+
+func lateCases() []lateCase {
+	one := func(verb client.Verb, n int64, value string, path ...string) []client.Change {
+		c := client.Change{Verb: verb, N: n, Path: path}
+		if value != "" {
+			c.Value = []byte(value)
+		}
+		return []client.Change{c}
+	}
+	put := func(value string) []client.Change { return one(client.VerbPut, 0, value) }
+	add := func(n int64) []client.Change { return one(client.VerbCounterAdd, n, "") }
+	entry := func(value string) []client.Change { return one(client.VerbLogAppend, 0, value) }
+	element := func(name string) []client.Change { return one(client.VerbSetAdd, 0, "", name) }
+	field := func(value string, path ...string) []client.Change { return one(client.VerbMapPut, 0, value, path...) }
+	remove, persist := one(client.VerbDelete, 0, ""), one(client.VerbPersist, 0, "")
+	expire := []client.Change{{Verb: client.VerbExpire, TTL: 24 * time.Hour}}
+	var large []client.Change
+	for i := range client.MaxUpdateChanges + 10 {
+		large = append(large, field("old", fmt.Sprintf("%05d", i))...)
+	}
+	last := large[len(large)-1].Path[0]
+	return []lateCase{
+		{key: "added", late: put("late"), racing: put("client")},
+		{key: "alone", initial: put("old"), late: put("late"), disjoint: true},
+		{key: "changed", initial: put("old"), late: put("late"), racing: put("client")},
+		{key: "counter", initial: add(1), late: add(10), racing: add(100)},
+		{key: "deleted", initial: put("old"), late: remove, racing: put("client")},
+		{key: "deleted-counter", initial: add(1), late: remove, racing: add(100)},
+		{key: "ephemeral", late: put("late"), racing: []client.Change{{Verb: client.VerbPut, Value: []byte("client"), Ephemeral: true}}},
+		{key: "expiring", initial: slices.Concat(put("old"), expire), late: put("late"), racing: persist},
+		{key: "large", initial: slices.Concat(large, expire), late: field("late", last), racing: field("client", last)},
+		{key: "log", initial: slices.Concat(entry("a"), entry("b")), late: entry("late"), racing: entry("client")},
+		{key: "map-child", initial: field("old", "x"), late: field("late", "a"), racing: field("client", "a", "b")},
+		{key: "map-other-field", initial: field("old", "x"), late: field("late", "a"), racing: field("client", "b"), disjoint: true},
+		{key: "map-parent", initial: field("old", "x"), late: field("late", "a", "b"), racing: field("client", "a")},
+		{key: "other-type", late: element("late"), racing: field("client", "a")},
+		{key: "set-deadline", initial: slices.Concat(element("a"), expire), late: element("late"), racing: persist},
+		{key: "set-to-value", initial: element("a"), late: slices.Concat(remove, put("late")), racing: element("client")},
+		{key: "value-to-counter", initial: put("old"), late: slices.Concat(remove, add(10)), racing: put("client")},
+	}
+}
+
+func updateKey(t *testing.T, m *nodetest.Machine, key string, changes []client.Change) {
+	for chunk := range slices.Chunk(slices.Clone(changes), client.MaxUpdateChanges) {
+		for i := range chunk {
+			chunk[i].Key = key
+		}
+		update(t, m, chunk...)
+	}
+}
+
+// describeKeys returns the contents of each key as text.
+func describeKeys(t *testing.T, m *nodetest.Machine) map[string]string {
+	lines := make(map[string][]string)
+	for changes, err := range client.Contents(t.Context(), client.NewKeyspace(m.Node.API(), "ks")) {
+		if err != nil {
+			t.Error(err)
+		}
+		for _, c := range changes {
+			lines[c.Key] = append(lines[c.Key], fmt.Sprint(c.Verb, c.Path, string(c.Value), c.N, c.Expires.IsZero()))
+		}
+	}
+	keys := make(map[string]string)
+	for key := range lines {
+		keys[key] = strings.Join(lines[key], "; ")
+	}
+	return keys
+}
+
+// mergeLateCases merges the late writes into a restored keyspace, and calls race between the listing and the first
+// write. It returns the keys of the node that was cut off, the result, and the messages.
+func mergeLateCases(t *testing.T, cluster *nodetest.Cluster, race func(*nodetest.Machine)) (late, merged map[string]string, messages string) {
+	all := cluster.Form(nodetest.Shape{Agents: 2})
+	remover, cutOff := all[0], all[1]
+	for _, c := range lateCases() {
+		updateKey(t, remover, c.key, c.initial)
+	}
+	nodetest.AwaitConverged(t, "ks", all...)
+	nodetest.Settle(10 * time.Second) // until the initial syncs have ended
+	cluster.Net.Isolate(cutOff.Name())
+	for _, c := range lateCases() {
+		updateKey(t, cutOff, c.key, c.late)
+	}
+	late = describeKeys(t, cutOff)
+	if err := remover.Node.RemoveKeyspace(t.Context(), "ks"); err != nil {
+		t.Fatal(err)
+	}
+	nodetest.Settle(time.Minute)
+	var notes strings.Builder
+	restore := func(o backup.RemovedOptions, hook func() error) {
+		conn := &bulk.Conn{Caller: hookedCaller{Caller: remover.Client(nil), hook: hook}, Messages: &notes}
+		if _, err := backup.RestoreRemoved(t.Context(), conn, "ks", o); err != nil {
+			t.Fatal(err)
+		}
+	}
+	restore(backup.RemovedOptions{}, noHook)
+	cluster.Net.Heal()
+	nodetest.Settle(time.Minute)
+	restore(backup.RemovedOptions{LateWrites: true}, beforeFirstWrite(func() { race(remover) }))
+	return late, describeKeys(t, remover), notes.String()
+}
+
+func TestLateWritesOfEveryType(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		late, merged, messages := mergeLateCases(t, cluster, func(*nodetest.Machine) {})
+		for _, c := range lateCases() {
+			if merged[c.key] != late[c.key] {
+				t.Errorf("%s: got %.200q, want %.200q", c.key, merged[c.key], late[c.key])
+			}
+		}
+		if strings.Contains(messages, "skipped") {
+			t.Errorf("keys were skipped:\n%s", messages)
+		}
+	})
+}
+
+func TestLateWritesSpareKeysThatChangeMeanwhile(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		var raced map[string]string
+		_, merged, messages := mergeLateCases(t, cluster, func(m *nodetest.Machine) {
+			for _, c := range lateCases() {
+				updateKey(t, m, c.key, c.racing)
+			}
+			raced = describeKeys(t, m)
+		})
+		for _, c := range lateCases() {
+			listed := strings.Contains(messages, fmt.Sprintf("skipped %q: it has a late write", c.key))
+			if kept := merged[c.key] == raced[c.key]; kept == c.disjoint || listed == c.disjoint {
+				t.Errorf("%s: kept is %t and listed is %t, want %t; got %.200q", c.key, kept, listed, !c.disjoint, merged[c.key])
+			}
+		}
+		if got := merged["map-other-field"]; !strings.Contains(got, "client") {
+			t.Errorf("the client's field is lost: %s", got)
+		}
+	})
+}
