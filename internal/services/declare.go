@@ -81,15 +81,21 @@ func (ds *Declarations) attach(d *definition, c client.HealthCheck, script Scrip
 // A declared service replaces a client's registration with the same ID. The checks and the
 // maintenance that clients add to a declared service last for as long as the service does.
 func (c *Catalog) Declare(ds *Declarations) (changed bool, err error) {
+	return c.declare(ds, false)
+}
+
+// declare is like Declare. If changesOnly is set, it skips the unchanged declarations, so that it
+// does not undo what clients have done to their services.
+func (c *Catalog) declare(ds *Declarations, changesOnly bool) (changed bool, err error) {
 	if len(ds.byID) > 0 {
 		if err := c.prepareWrite(); err != nil {
 			return false, err
 		}
 	}
-	return c.registry.declare(ds)
+	return c.registry.declare(ds, changesOnly)
 }
 
-func (r *registry) declare(ds *Declarations) (changed bool, err error) {
+func (r *registry) declare(ds *Declarations, changesOnly bool) (changed bool, err error) {
 	r.changeMu.Lock()
 	defer r.changeMu.Unlock()
 	r.mu.Lock()
@@ -97,7 +103,7 @@ func (r *registry) declare(ds *Declarations) (changed bool, err error) {
 	if r.closed {
 		return false, client.ErrDraining
 	}
-	plan, err := r.plan(ds)
+	plan, err := r.plan(ds, changesOnly)
 	if err != nil {
 		return false, err
 	}
@@ -105,7 +111,7 @@ func (r *registry) declare(ds *Declarations) (changed bool, err error) {
 
 	// A check that moves to another service must stop before it starts there.
 	for id, owner := range ds.owners {
-		if c := r.checks[id]; c != nil && c.serviceID != owner {
+		if c := r.checks[id]; c != nil && c.serviceID != owner && plan[owner] != nil {
 			next := r.entries[c.serviceID].withoutCheck(id)
 			if err := r.commit(c.serviceID, &next); err != nil {
 				return true, err
@@ -125,11 +131,14 @@ func (r *registry) declare(ds *Declarations) (changed bool, err error) {
 
 // plan returns the new definition of each ID that ds affects, or nil for a removal. It fails if
 // the registry cannot admit them. The caller holds r.mu.
-func (r *registry) plan(ds *Declarations) (_ map[string]*definition, err error) {
+func (r *registry) plan(ds *Declarations, changesOnly bool) (_ map[string]*definition, err error) {
 	plan := make(map[string]*definition)
 	for _, id := range slices.Concat(slices.Collect(maps.Keys(r.declared)), slices.Sorted(maps.Keys(ds.byID))) {
 		if e := r.entries[id]; e != nil && e.held && ds.byID[id] == nil {
 			continue // a process has taken the ID over
+		}
+		if changesOnly && reflect.DeepEqual(r.declared[id], ds.byID[id]) {
+			continue
 		}
 		if plan[id], err = r.redeclared(id, r.declared[id], ds.byID[id]); err != nil {
 			return nil, fmt.Errorf("%s: %w", ds.origins[id], err)
@@ -159,7 +168,7 @@ func (ds *Declarations) Check(dir string) error {
 			r.checks[def.ID] = &check{serviceID: d.Service.ID}
 		}
 	}
-	_, err = r.plan(ds)
+	_, err = r.plan(ds, false)
 	return err
 }
 

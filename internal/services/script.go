@@ -20,7 +20,8 @@ const (
 
 // A Script is the command of a script check. A client.HealthCheck cannot express one, so no
 // API call, stored definition or replicated record can make a node run a command. Scripts
-// enter a catalog only through [Declarations], and are compared with reflect.DeepEqual.
+// enter a catalog only through [Declarations], and are compared with reflect.DeepEqual. Between
+// runs of a node, [Handovers] compares their JSON encodings.
 type Script interface {
 	// Run executes the command, kills it when ctx is done, and returns once it has exited.
 	Run(ctx context.Context) (exitCode int, output string, err error)

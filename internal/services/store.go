@@ -66,6 +66,7 @@ const (
 	additionsExt  = ".added"    // the additions to a transient definition
 	heartbeatFile = "heartbeat" // when the node last ran with services
 	downFile      = "down"      // the nodes that are known to have failed or left, one per line
+	handoversFile = "handovers" // exists only with a bridge; see Handovers
 	drainedExt    = ".drained"  // a mark; see marks.go
 	heldExt       = ".held"     // the mark of a held service
 )
@@ -112,7 +113,7 @@ func (s store) load() (c storeContents, err error) {
 	c.additions, c.marks = make(map[string]*definition), make(map[string]bool)
 	for _, f := range files {
 		path := filepath.Join(s.dir, f.Name())
-		switch ext := filepath.Ext(path); { // any other file was left by an interrupted save
+		switch ext := filepath.Ext(path); { // any other file is handoversFile, or was left by an interrupted save
 		case ext == definitionExt || ext == additionsExt:
 			d, err := s.read(path)
 			if errors.Is(err, errDamaged) {

@@ -29,6 +29,7 @@ import (
 	"github.com/meshkv/meshkv/internal/base/wait"
 	"github.com/meshkv/meshkv/internal/cli/traces"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
+	"github.com/meshkv/meshkv/internal/services"
 	"github.com/meshkv/meshkv/node"
 )
 
@@ -94,6 +95,8 @@ type Agent struct {
 	// nothing since. Only reloads use it, which Config serializes.
 	skippedFiles map[string]bool
 	misspelled   map[consul.FileKey]bool // likewise, the keys that every read of the files has skipped
+
+	handovers *services.Handovers // declares the service files; nil without a bridge
 
 	cancelReloads context.CancelFunc // interrupts the checks that a reload runs; nil until reloads are possible
 
@@ -198,7 +201,7 @@ func start(ctx context.Context, o Options) (*Agent, error) {
 	if err := a.serveRedis(); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
-	if _, err := a.declareServices(fromFiles); err != nil {
+	if err := a.declareAtStart(fromFiles); err != nil {
 		return nil, errors.Join(err, a.Stop(ctx))
 	}
 	a.skippedFiles, a.misspelled = fromFiles.Skipped, fromFiles.Misspelled

@@ -49,7 +49,8 @@ func (o *Options) bridgeClient() (*consulclient.Client, error) {
 	return c, nil
 }
 
-// startBridge publishes the services of the Consul agent, and adds the tasks that keep both sides current.
+// startBridge publishes the services of the Consul agent, declares the service files that need no
+// trial, and adds the tasks that keep both sides current.
 func (a *Agent) startBridge(ctx context.Context, consul *consulclient.Client) {
 	if consul == nil {
 		return
@@ -62,7 +63,8 @@ func (a *Agent) startBridge(ctx context.Context, consul *consulclient.Client) {
 	ctx, cancel := context.WithTimeout(ctx, firstReadTimeout)
 	defer cancel()
 	follower.Step(ctx)
-	a.tasks = append(a.tasks, func(ctx context.Context) {
+	a.handovers.Advance()
+	a.tasks = append(a.tasks, a.handovers.Run, func(ctx context.Context) {
 		defer consul.Close()
 		follower.Run(ctx)
 	})

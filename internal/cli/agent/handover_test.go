@@ -45,49 +45,81 @@ func TestMoveOfServiceFileKeepsTheAnswers(t *testing.T) {
 	service := func(fields string) string { return fmt.Sprintf(web, fields) }
 	nodeCheck := func(fields string) string { return `check { id = "disk", name = "disk", ` + fields + " }\n" }
 	good := nodeCheck(passes) + service(address+tags+"check { "+passes+" }")
-	for name, c := range map[string]struct{ file, want string }{
+	cases := map[string]struct{ file, want string }{
 		"address":       {service(tags), `set its address to "10.9.0.1"`},
 		"old tags":      {service(address + `tags = ["replica"]`), `set its tags to ["primary", "v2"]`},
 		"tag override":  {service(address + tags + "enable_tag_override = true"), "remove enable_tag_override"},
 		"check":         {service(address + tags + "check { " + fails + " }"), "SSL_CERT_FILE"},
 		"unknown check": {service(address + tags + `check { id = "new", ` + fails + " }"), `"new" would change from passing to critical`},
 		"node check":    {nodeCheck(fails) + service(address+tags+"check { "+passes+" }"), `"disk" would change from passing to critical`},
-	} {
-		t.Run(name, func(t *testing.T) {
-			runMoving(t, func(t *testing.T, h movingHost) {
-				write := func(text string) { h.writeFile(strings.ReplaceAll(text, "CONSUL", h.consul.Addr())) }
-				expect := func() {
-					t.Helper()
-					h.expect(10*time.Second, "web-1=passing")
-					if got, _ := h.answers(); got != "10.9.0.1[primary v2]passing" {
-						t.Fatalf("got %s", got)
+	}
+	for name, c := range cases {
+		for _, by := range []string{"reload", "restart", "reboot"} {
+			t.Run(name+"/"+by, func(t *testing.T) {
+				runMoving(t, func(t *testing.T, h movingHost) {
+					write := func(text string) { h.writeFile(strings.ReplaceAll(text, "CONSUL", h.consul.Addr())) }
+					expect := func(wantBridged bool) {
+						t.Helper()
+						if got, _ := h.answers(); got != "10.9.0.1[primary v2]passing" {
+							t.Fatalf("got %s", got)
+						}
+						h.expect(10*time.Second, "web-1=passing")
+						if got, bridged := h.answers(); got != "10.9.0.1[primary v2]passing" || bridged != wantBridged {
+							t.Fatalf("got %s later, and bridged is %t", got, bridged)
+						}
 					}
-				}
-				h.consul.OverrideTags("web-1", "primary", "v2")
-				h.consul.SetNodeCheck("disk", client.CheckPassing)
-				nodetest.Settle(5 * time.Second)
+					h.consul.OverrideTags("web-1", "primary", "v2")
+					h.consul.SetNodeCheck("disk", client.CheckPassing)
+					nodetest.Settle(5 * time.Second)
+					alsoRejectsService := name != "node check" || by == "reload" // only a reload applies all or nothing
 
-				write(c.file)
-				if err := h.reload(); err == nil || !strings.Contains(err.Error(), c.want) {
-					t.Fatalf("reload: got %v, want %q", err, c.want)
-				}
-				expect()
+					write(c.file)
+					switch by {
+					case "reload":
+						if err := h.reload(); err == nil || !strings.Contains(err.Error(), c.want) {
+							t.Fatalf("reload: got %v, want %q", err, c.want)
+						}
+					case "restart":
+						h.restart()
+					case "reboot":
+						h.rebootWithoutConsul()
+						h.startConsul()
+					}
+					expect(alsoRejectsService)
+					h.expectProblem(c.want)
 
-				write(good)
-				h.must(h.reload())
-				expect()
+					h.restart()
+					expect(name != "node check")
+					h.rebootWithoutConsul()
+					h.expectProblem(c.want)
+					if name != "node check" {
+						h.expect(time.Minute, "") // like any bridged instance
+					}
+					h.startConsul()
+					expect(name != "node check")
 
-				write(c.file)
-				h.must(h.reload()) // after the move, the file alone decides
-				h.stop()
-				h.start()
-				nodetest.Settle(time.Second)
-				if _, bridged := h.answers(); bridged {
-					t.Error("a restart has undone the move")
-				}
-				h.expectProblem("")
+					write(good)
+					if by == "reload" {
+						h.must(h.reload())
+					} else {
+						h.restart()
+					}
+					expect(false)
+					h.expectProblem("")
+
+					write(c.file) // after the move, the file alone decides
+					if by == "reload" {
+						h.must(h.reload())
+					}
+					h.restart()
+					nodetest.Settle(5 * time.Second)
+					if _, bridged := h.answers(); bridged {
+						t.Error("a restart has undone the move")
+					}
+					h.expectProblem("")
+				})
 			})
-		})
+		}
 	}
 }
 
@@ -136,11 +168,120 @@ func (h movingHost) serveApp(delay time.Duration) (stop func()) {
 
 // reboot restarts the agent after a minute, with a service file and without access to Consul.
 func (h movingHost) reboot(file string) {
+	h.writeFile(file)
+	h.rebootWithoutConsul()
+}
+
+func (h movingHost) rebootWithoutConsul() {
 	h.stop()
 	h.consul.SetACL(fakeconsul.DenyAll)
-	h.writeFile(file)
 	time.Sleep(time.Minute)
 	h.start()
+}
+
+// startConsul ends the outage of rebootWithoutConsul, and waits for the bridge.
+func (h movingHost) startConsul() {
+	nodetest.Settle(2 * time.Second)
+	h.consul.SetACL(fakeconsul.AllowAll)
+	nodetest.Settle(5 * time.Second)
+}
+
+func (h movingHost) restart() {
+	h.stop()
+	h.start()
+}
+
+// expectAnswers checks the results of answers after a few seconds.
+func (h movingHost) expectAnswers(want string, wantBridged bool) {
+	h.t.Helper()
+	nodetest.Settle(5 * time.Second)
+	if got, bridged := h.answers(); !strings.HasSuffix(got, want) || bridged != wantBridged {
+		h.t.Fatalf("got %s and bridged=%t, want %s and bridged=%t", got, bridged, want, wantBridged)
+	}
+}
+
+const webWithoutAddress = `service { name = "web", id = "web-1", port = 80 }`
+
+func TestStartComparesOnceConsulsCheckPasses(t *testing.T) {
+	for name, works := range map[string]bool{"same result": true, "fails only in meshkv": false} {
+		t.Run(name, func(t *testing.T) {
+			runMoving(t, func(t *testing.T, h movingHost) {
+				h.consul.SetCheck("web-1", client.CheckCritical, "not started")
+				h.reboot(movedWeb)
+				h.rebootWithoutConsul() // must not end the comparison
+				h.startConsul()
+				h.expect(time.Minute, "web-1=critical")
+				h.expectProblem("")
+				if works {
+					defer h.serveApp(0)()
+				}
+				h.consul.SetCheck("web-1", client.CheckPassing, "OK")
+				nodetest.Settle(10 * time.Second)
+				h.expectAnswers("passing", !works)
+			})
+		})
+	}
+}
+
+func TestStartDoesNotWaitForTrial(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		defer h.serveApp(time.Minute)()
+		h.writeFile(movedWeb)
+		began := time.Now()
+		h.restart()
+		h.restart() // interrupts the trial
+		if took := time.Since(began); took >= 30*time.Second {
+			t.Errorf("two restarts took %v", took)
+		}
+		h.expectAnswers("passing", true)
+		h.expect(time.Minute, "web-1=passing")
+		h.expectAnswers("passing", false)
+	})
+}
+
+func TestLateRejectionKeepsWhatClientsChanged(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		h.reboot(webWithoutAddress + "\n" + `service { name = "db" }`)
+		h.must(h.catalog().Deregister(t.Context(), "db"))
+		h.must(h.catalog().SetMaintenance(t.Context(), "web-1", true, "drained"))
+		h.startConsul()
+		h.expect(time.Minute, "web-1=critical")
+		h.must(h.catalog().SetMaintenance(t.Context(), "web-1", false, ""))
+		h.expectAnswers("10.9.0.1[]passing", true)
+		h.expect(time.Second, "web-1=passing")
+	})
+}
+
+func TestStartDeclaresServiceThatConsulLacks(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		h.writeFile(webWithoutAddress + "\n" + `service { name = "db" }`)
+		h.restart()
+		h.expect(time.Minute, "db=passing web-1=passing")
+	})
+}
+
+func TestStartUsesAllFilesWithoutRecordOfHandovers(t *testing.T) {
+	for _, cause := range []string{"run without bridge", "damaged record"} {
+		t.Run(cause, func(t *testing.T) {
+			runMoving(t, func(t *testing.T, h movingHost) {
+				h.writeFile(webWithoutAddress)
+				h.restart()
+				h.expectAnswers("10.9.0.1[]passing", true)
+				s := &h.options.Settings
+				if cause == "damaged record" {
+					h.must(os.WriteFile(filepath.Join(s.DataDir, "services", "handovers"), []byte("{"), 0o600))
+				} else {
+					s.ConsulBridge.Addr = ""
+					h.restart()
+					h.expectAnswers("passing", false)
+					s.ConsulBridge.Addr = h.consul.Addr()
+				}
+				h.restart()
+				h.expectAnswers("passing", false)
+				h.expectProblem("")
+			})
+		})
+	}
 }
 
 func TestStartDeclaresFileOfLateApplication(t *testing.T) {

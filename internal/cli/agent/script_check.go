@@ -32,13 +32,13 @@ func (r *scriptRunner) warnUnguarded(err error) {
 
 // A command is the program of a script check, and its arguments.
 type command struct {
-	args   []string
+	Args   []string // exported for the JSON encoding; see services.Script
 	runner *scriptRunner
 }
 
 // Run implements services.Script.
 func (c command) Run(ctx context.Context) (int, string, error) {
-	code, output, err := supervisor.Capture(ctx, c.args, services.MaxScriptOutput, c.runner.warnUnguarded)
+	code, output, err := supervisor.Capture(ctx, c.Args, services.MaxScriptOutput, c.runner.warnUnguarded)
 	switch {
 	case !sandboxed():
 	case err != nil:

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/endpoint/consul"
@@ -68,14 +67,23 @@ func serviceFileError(err error) error {
 	return usererr.Usagef("--service-files: %w", err)
 }
 
-// declareServices registers the services and checks from files in place of those that were
-// read before, and reports whether they differ.
-func (a *Agent) declareServices(d *consul.Definitions) (changed bool, err error) {
+func (a *Agent) logFileWarnings(d *consul.Definitions) {
 	for _, warning := range d.Warnings {
 		a.log.Warn(warning)
 	}
-	changed, err = a.node.DeclareServices(&d.Declarations)
-	return changed, serviceFileError(err)
+}
+
+// declareAtStart registers the services and checks from files. With a bridge, it leaves those
+// that have not moved from Consul yet to a.handovers.
+func (a *Agent) declareAtStart(d *consul.Definitions) (err error) {
+	a.logFileWarnings(d)
+	bridge := a.node.ServiceBridge()
+	if a.settings.ConsulBridge.Addr != "" {
+		a.handovers, err = bridge.StartHandovers(&d.Declarations)
+	} else if _, err = a.node.DeclareServices(&d.Declarations); err == nil {
+		bridge.ForgetHandovers()
+	}
+	return serviceFileError(err)
 }
 
 // reloadServiceFiles applies the service files at the given paths, and returns their warnings.
@@ -90,17 +98,18 @@ func (a *Agent) reloadServiceFiles(ctx context.Context, paths []string) (changed
 	if err != nil {
 		return false, nil, err
 	}
-	obstacles := a.node.ServiceBridge().Obstacles(ctx, &d.Declarations)
-	switch {
-	case ctx.Err() != nil:
-		return false, nil, errors.New("the agent is stopping")
-	case len(obstacles) > 0:
-		return false, nil, serviceFileError(errors.New("the move from Consul would change an instance's address, tags or health: " + strings.Join(obstacles, "; ")))
+	a.logFileWarnings(d)
+	if a.handovers != nil {
+		changed, err = a.handovers.Reload(ctx, &d.Declarations)
+	} else {
+		changed, err = a.node.DeclareServices(&d.Declarations)
 	}
-	changed, err = a.declareServices(d)
+	if err != nil && ctx.Err() != nil {
+		return changed, nil, errors.New("the agent is stopping")
+	}
 	if err == nil || changed {
 		a.misspelled = d.Misspelled
 		maps.DeleteFunc(a.skippedFiles, func(path string, _ bool) bool { return d.Defining[path] })
 	}
-	return changed, d.Warnings, err
+	return changed, d.Warnings, serviceFileError(err)
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // A service file can mean something else to this node than to the Consul agent, whose own address, TLS
-// settings and catalog complete it. This file finds such differences before a reload replaces
-// a bridged instance or a bridged check of the node.
+// settings and catalog complete it. This file finds such differences between a declaration and
+// the bridged instance, or the bridged check of the node, that it replaces. [Handovers] acts on them.
 
 func resultOf(results []client.CheckResult, id string) *client.CheckResult {
 	if i := slices.IndexFunc(results, func(c client.CheckResult) bool { return c.ID == id }); i >= 0 {
@@ -31,58 +31,75 @@ type trial struct {
 	bridged client.CheckStatus // the status that clients see now
 }
 
-// Obstacles compares the declarations of ds with the bridged services and checks that they would
-// replace, and describes each change of an address, of tags or of health, with its fix. It runs their
-// checks once, and changes nothing. The result is invalid if ctx is done.
-func (b Bridge) Obstacles(ctx context.Context, ds *Declarations) []string {
-	r := b.c.registry
-	obstacles, trials := r.compareWithBridged(ds)
-	causes := make([]string, len(trials))
-	var running sync.WaitGroup
-	for i, t := range trials {
-		running.Go(func() { causes[i] = t.run(ctx, r.dial) })
-	}
-	running.Wait()
-	obstacles = append(obstacles, slices.DeleteFunc(causes, func(cause string) bool { return cause == "" })...)
-	slices.Sort(obstacles)
-	return obstacles
+// A comparison holds the differences between a declaration and the bridged instance or check that it would replace.
+type comparison struct {
+	obstacles  []string // each describes a change of the address, tags or health, and its fix
+	trials     []trial  // may find more obstacles
+	incomplete bool     // a check has no trial, because it is critical in Consul too
 }
 
-// compareWithBridged returns the obstacles that the definitions show, and the trials that may show more.
-// A trial needs a current result from Consul to compare with.
-func (r *registry) compareWithBridged(ds *Declarations) (obstacles []string, trials []trial) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id, d := range ds.byID {
-		addTrial := func(def client.HealthCheck, bridged client.CheckStatus) {
-			if def.TTL == 0 && bridged != client.CheckCritical {
-				trials = append(trials, trial{ds.origins[id], def, d.scripts[def.ID], bridged})
-			}
-		}
-		switch e := r.entries[id]; {
-		case id == "":
-			for _, def := range d.Service.Checks {
-				if bridged := r.currentBridgedCheck(def.ID); bridged != nil && r.checks[def.ID] == nil {
-					addTrial(def, bridged.Status)
-				}
-			}
-		case d.declared && e != nil && e.bridged != nil:
-			for _, cause := range implicitChanges(&e.bridged.Service, &d.Service, r.address) {
-				obstacles = append(obstacles, fmt.Sprintf("%s: the service %q %s", ds.origins[id], id, cause))
-			}
-			if e.bridged.Outdated != "" {
-				continue
-			}
-			for _, def := range d.Service.Checks {
-				if bridged := resultOf(e.bridged.Checks, def.ID); bridged != nil {
-					addTrial(def, bridged.Status)
-				} else {
-					addTrial(def, client.CheckPassing)
-				}
-			}
+// compare returns nil if the declaration of h in ds would replace nothing that is bridged. If inUse is set, it
+// compares with what the declaration has already replaced. A trial needs a current result from Consul to
+// compare with. The caller holds r.mu.
+func (r *registry) compare(ds *Declarations, h handover, inUse bool) *comparison {
+	c, d, origin := new(comparison), ds.byID[h.Service], ds.origins[h.Service]
+	addTrial := func(def client.HealthCheck, bridged client.CheckStatus) {
+		switch {
+		case def.TTL != 0:
+		case bridged == client.CheckCritical:
+			c.incomplete = true
+		default:
+			c.trials = append(c.trials, trial{origin, def, d.scripts[def.ID], bridged})
 		}
 	}
-	return obstacles, trials
+	if h.NodeCheck != "" {
+		bridged := r.currentBridgedCheck(h.NodeCheck)
+		if bridged == nil || !inUse && r.checks[h.NodeCheck] != nil {
+			return nil
+		}
+		addTrial(d.Service.Checks[indexOfCheck(d.Service.Checks, h.NodeCheck)], bridged.Status)
+		return c
+	}
+	var bridged *BridgedService
+	if shadowed, ok := r.shadowed[h.Service]; ok && inUse {
+		bridged = &shadowed
+	} else if e := r.entries[h.Service]; e != nil && e.bridged != nil {
+		bridged = e.bridged
+	} else {
+		return nil
+	}
+	for _, cause := range implicitChanges(&bridged.Service, &d.Service, r.address) {
+		c.obstacles = append(c.obstacles, fmt.Sprintf("%s: the service %q %s", origin, h.Service, cause))
+	}
+	if bridged.Outdated != "" {
+		return c
+	}
+	for _, def := range d.Service.Checks {
+		if result := resultOf(bridged.Checks, def.ID); result != nil {
+			addTrial(def, result.Status)
+		} else {
+			addTrial(def, client.CheckPassing)
+		}
+	}
+	return c
+}
+
+// runTrials runs all trials concurrently, and adds the obstacles that they find. The result is invalid if ctx is done.
+func runTrials(ctx context.Context, dial dialFunc, comparisons map[handover]*comparison) {
+	var running sync.WaitGroup
+	var mu sync.Mutex
+	for _, c := range comparisons {
+		for _, t := range c.trials {
+			running.Go(func() {
+				if cause := t.run(ctx, dial); cause != "" {
+					mu.Lock()
+					defer mu.Unlock()
+					c.obstacles = append(c.obstacles, cause)
+				}
+			})
+		}
+	}
+	running.Wait()
 }
 
 // implicitChanges describes how declared differs from bridged even if both come from the same file.
@@ -123,7 +140,7 @@ func (t trial) run(ctx context.Context, dial dialFunc) string {
 	}
 	fix := "make it pass for the meshkv agent"
 	if t.def.TCPUseTLS || t.def.GRPCUseTLS || strings.HasPrefix(strings.ToLower(t.def.HTTP), "https:") {
-		fix = "Consul's TLS settings do not apply here, so restart the meshkv agent, without this file, with SSL_CERT_FILE set to Consul's ca_file, " +
+		fix = "Consul's TLS settings do not apply here, so restart the meshkv agent with SSL_CERT_FILE set to Consul's ca_file, " +
 			"set the check's tls_server_name to Consul's server_name, and use a script check for a client certificate"
 	}
 	return fmt.Sprintf("%s: the check %q would change from %s to %s (%s): %s",
