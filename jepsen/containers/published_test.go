@@ -66,6 +66,47 @@ func TestPublishedUDPPortAnswers(t *testing.T) {
 	})
 }
 
+// The client is on the server's other network, to which the server has a direct route.
+func TestPublishedUDPPortAnswersNeighbors(t *testing.T) {
+	h, back, front := newTwoLegged(t)
+	onBack, onFront := h.endpointAt("back", back.addr.Next()), h.endpointAt("front", front.addr.Next())
+	cases := []struct {
+		port      uint16
+		listen    netip.Addr
+		published netip.Addr
+		direct    netip.Addr // the server's address on the client's network, if it listens there
+		client    *container
+	}{
+		{5000, netip.IPv4Unspecified(), back.addr, front.addr, onFront},
+		{5001, netip.IPv4Unspecified(), front.addr, back.addr, onBack},
+		{5002, back.addr, back.addr, netip.Addr{}, onFront},
+	}
+	for _, c := range cases {
+		h.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", h.addr.String(), "-p", "udp", "--dport", fmt.Sprint(c.port+1000),
+			"-j", "DNAT", "--to", netip.AddrPortFrom(c.published, c.port).String())
+	}
+	inside := h.in(back.ns)
+	inside.run("sh", "-ec", "echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter; iptables -t nat -A OUTPUT -d 127.0.0.11 -j DNAT --to 127.0.0.1") // Docker's resolver enables conntrack
+	h.startDaemon()
+	for _, c := range cases {
+		clientAddr, public := netip.AddrPortFrom(c.client.addr, c.port+2000), netip.AddrPortFrom(h.addr, c.port+1000)
+		server, client := listenUDP(t, back.ns, netip.AddrPortFrom(c.listen, c.port).String()), listenUDP(t, c.client.ns, clientAddr.String())
+		await(t, func() error { return exchangeUDP(client, server, clientAddr, public) })
+		if !c.direct.IsValid() {
+			continue
+		}
+		// The port still sends directly to the client's other sockets, and answers direct requests directly.
+		direct, otherAddr := netip.AddrPortFrom(c.direct, c.port), netip.AddrPortFrom(c.client.addr, c.port+3000)
+		must(t, exchangeUDP(server, listenUDP(t, c.client.ns, otherAddr.String()), direct, otherAddr))
+		must(t, exchangeUDP(client, server, clientAddr, direct))
+		must(t, exchangeUDP(client, server, clientAddr, public))
+	}
+	inside.run("ip", "link", "del", "eth1")
+	await(t, func() error {
+		return inside.fails(1, "", "sh", "-c", "(ip rule; nft list tables) | grep -e fwmark -e meshkv")
+	})
+}
+
 // The port is published on an internal network, and sends its first packet before the daemon runs.
 func TestPublishedUDPPortSendsFirst(t *testing.T) {
 	h, back, _ := newTwoLegged(t, "--internal")

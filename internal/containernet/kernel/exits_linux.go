@@ -28,6 +28,7 @@ type exit struct {
 	subnet        netip.Prefix
 	link          int
 	own           bool // its network is one of meshkv's
+	named         bool // its network is one of meshkv's, but not the shared one
 	internal      bool // its network, of meshkv or of the engine, does not lead to the outside
 }
 
@@ -70,7 +71,7 @@ func findExits(h containernet.Host, segments []containernet.Segment, hostAddrs, 
 		}
 		e := exit{addr: prefix.Addr(), gateway: addrOf(hostAddrs[i].IP), subnet: prefix.Masked(), link: a.LinkIndex, internal: !h.LeadsOutside(prefix.Addr())}
 		if at := slices.IndexFunc(segments, func(s containernet.Segment) bool { return s.Subnet.Contains(e.addr) }); at >= 0 {
-			e.own, e.internal = true, segments[at].Internal
+			e.own, e.named, e.internal = true, !segments[at].Shared(), segments[at].Internal
 		}
 		exits = append(exits, e)
 	}

@@ -22,11 +22,6 @@ const outboundMark = 7949
 // validMarkSysctl makes a strict reverse path filter take the mark of a reply into account.
 const validMarkSysctl = "/proc/sys/net/ipv4/conf/all/src_valid_mark"
 
-func splitOutbound(rules []sourceRule) (others, outbound []sourceRule) {
-	others = slices.DeleteFunc(slices.Clone(rules), func(r sourceRule) bool { return r.outbound })
-	return others, without(rules, others)
-}
-
 // replaceOutbound is like replaceRules for outbound rules. Their presence shows that iptables has been set up, which is expensive to check.
 func (p *exitPlan) replaceOutbound(have, want []sourceRule, published publishedPorts) {
 	if len(have) == len(want) && len(without(want, have)) == 0 {

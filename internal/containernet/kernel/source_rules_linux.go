@@ -36,6 +36,7 @@ type sourceRule struct {
 	table int
 
 	outbound bool // it matches only packets with outboundMark
+	neighbor bool // it matches only packets with neighborMark
 	unmarked bool // it matches only packets without any mark
 }
 
@@ -52,6 +53,9 @@ func (r sourceRule) netlink() *netlink.Rule {
 	n.Priority, n.Src = sourcePriority, vxlan.IPNet(netip.PrefixFrom(r.from, 32))
 	if r.outbound {
 		n.Priority, n.Mark = specificPriority, outboundMark
+	}
+	if r.neighbor {
+		n.Mark = neighborMark
 	}
 	if r.unmarked {
 		n.Mask = new(uint32(math.MaxUint32))
@@ -82,7 +86,7 @@ func listSourceRules() (own []sourceRule, supported bool, err error) {
 		case r.Priority == specificPriority:
 			own = append(own, specificRule)
 		case r.Src != nil && (r.Priority == destinationPriority && r.Dst != nil || r.Priority == sourcePriority && r.Sport != nil):
-			found := sourceRule{from: addrOf(r.Src.IP), table: r.Table, unmarked: r.Mask != nil}
+			found := sourceRule{from: addrOf(r.Src.IP), table: r.Table, neighbor: r.Mark == neighborMark, unmarked: r.Mask != nil && r.Mark == 0}
 			if r.Dst != nil {
 				found.to = vxlan.Prefix(r.Dst)
 			}
@@ -112,7 +116,8 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 		want = append(want, sourceRule{from: e.addr, to: netip.PrefixFrom(containernet.DNSAddr, 32), table: e.table()})
 		for _, other := range exits {
 			if other != e { // a direct reply would bypass the host's address translation
-				want = append(want, replyRules(e, other.subnet, published, have)...)
+				replies := replyRules(e, other.subnet, published, have)
+				want = slices.Concat(want, replies, neighborRules(e, other, replies))
 			}
 		}
 		if e.carries(defaultsIn(unix.RT_TABLE_MAIN, routes)[0]) {
@@ -134,11 +139,27 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 	if len(want) > 0 {
 		want = slices.Insert(want, 0, specificRule)
 	}
-	have, haveOutbound := splitOutbound(have)
-	want, wantOutbound := splitOutbound(want)
+	have, haveOutbound, haveNeighbors := splitRules(have)
+	want, wantOutbound, wantNeighbors := splitRules(want)
 	p.replaceRules(have, want)
-	p.replaceOutbound(haveOutbound, wantOutbound, published) // last, because it needs more kernel modules
+	p.replaceOutbound(haveOutbound, wantOutbound, published) // these two come last, because they need more kernel modules
+	p.replaceNeighbors(haveNeighbors, wantNeighbors)
 	return nil
+}
+
+// splitRules separates the rules that depend on firewall rules in the container from the plain ones.
+func splitRules(rules []sourceRule) (plain, outbound, neighbors []sourceRule) {
+	for _, r := range rules {
+		switch {
+		case r.outbound:
+			outbound = append(outbound, r)
+		case r.neighbor:
+			neighbors = append(neighbors, r)
+		default:
+			plain = append(plain, r)
+		}
+	}
+	return plain, outbound, neighbors
 }
 
 func (p *exitPlan) replaceRules(have, want []sourceRule) {
