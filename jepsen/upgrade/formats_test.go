@@ -106,6 +106,7 @@ var formats = []format{
 	{name: "log-end", files: `log-end`, layout: `\S+ \d+ [0-9a-f]{8}\n`},
 	{name: "seniority", files: `seniority`, layout: `\d+`},
 	{name: "upgraded", files: `upgraded`, layout: `\d+\n`},
+	{name: "service-handovers", number: "internal/services.handoversFormat", files: `services/handovers`, json: []string{"internal/services.storedHandovers"}},
 	{name: "services-heartbeat", files: `services/heartbeat`, layout: `[-\d]{10}T[:.\d]{12}Z\n`},
 	{name: "services-down", files: `services/down`, layout: `(\S*\n)+`},
 	{name: "raft-commit", files: `strong/groups/.+/commit`, layout: `(?s).{0,20}`},
