@@ -65,8 +65,8 @@ type Call struct {
 	// ExpectStrong marks a call on keys that was made through a [Strong]. A node that cannot tell
 	// yet whether the keyspace exists returns ErrJoining, instead of treating it as a new eventual
 	// keyspace. Nodes of version 0.4 or earlier ignore the field. Since version 0.6, such a call
-	// never creates an eventual keyspace. In an existing one it fails with ErrNeedsStrong, unless it only
-	// lists or deletes keys, as [DeletePrefix] does.
+	// never creates an eventual keyspace. In an existing one it fails with ErrNeedsStrong, unless it is a keys-only
+	// listing or only deletes keys, as the calls of [DeletePrefix] do. A watch is checked only when it opens.
 	ExpectStrong bool
 
 	// OnlyMissing makes an OpUpdate fail with ErrConflict if one of its keys exists at the node that

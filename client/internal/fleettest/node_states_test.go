@@ -527,6 +527,36 @@ func TestStrongHandleRejectsEventualKeyspace(t *testing.T) {
 	})
 }
 
+func TestStrongMapWaitsAtNodeThatKnowsEarlierEventualKeyspace(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, c *nodetest.Cluster) {
+		ctx := t.Context()
+		machines := c.Form(nodetest.Shape{Servers: 1, Agents: 1})
+		server, agent := machines[0], machines[1]
+		valueOf(valueOf(agent.Node.Keyspace(ctx, "jobs")).Put(ctx, "old", nil, nil))
+		nodetest.Settle(10 * time.Second)
+		agent.Stop()
+		if err := server.Node.RemoveKeyspace(ctx, "jobs"); err != nil {
+			t.Fatal(err)
+		}
+		c.CreateStrong("jobs", 1)
+		valueOf(valueOf(server.Node.Strong(ctx, "jobs")).Put(ctx, "k", nil, nil))
+		c.Net.Isolate(agent.Name())
+		agent.Start()
+
+		m := client.NewMap(valueOf(agent.Client(nil).Strong(ctx, "jobs")), "", nil)
+		defer m.Close()
+		nodetest.Settle(10 * time.Second)
+		if m.Len() != 0 {
+			t.Error("the map has the keys of the eventual keyspace")
+		}
+		c.Net.Heal()
+		nodetest.Settle(time.Minute)
+		if _, ok := m.Get("k"); !ok || m.Err() != nil {
+			t.Errorf("after the partition: has the key: %t, error: %v", ok, m.Err())
+		}
+	})
+}
+
 func TestStrongMapWaitsAtNodeThatMissedTheCreation(t *testing.T) {
 	bothWays(t, func(t *testing.T, c *nodetest.Cluster, open func(*nodetest.Machine) entryPoint) {
 		ctx := t.Context()

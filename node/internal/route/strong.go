@@ -165,6 +165,9 @@ func (r *Router) checkExpectation(ctx context.Context, c *client.Call) error {
 	switch name := c.Keyspace; {
 	case holdings.IsSystem(name), r.cfg.Strong.IsStrong(name):
 	case r.cfg.Strong.IsEventual(name) && !isPartOfDeletePrefix(c):
+		if !r.cfg.Strong.KnowsAll() { // a strong keyspace may have taken the name
+			return fmt.Errorf("%w: this node is not in contact with its cluster's servers, and knows %s only as an eventual keyspace", client.ErrJoining, name)
+		}
 		return fmt.Errorf("%w: %s is eventual; open it with Keyspace, or use a keyspace that was created with mode strong", client.ErrNeedsStrong, name)
 	case c.Changes() && !r.cfg.Replicas.Discover(name):
 		return r.ConfirmMissing(ctx, name, fmt.Errorf("%w: %s", r.cfg.Replicas.MissingError(name), oldmessage.CreateStrong))
