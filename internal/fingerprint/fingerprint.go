@@ -7,6 +7,7 @@ package fingerprint
 import (
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -101,4 +102,9 @@ func (s scope) overlaps(path []string) bool {
 	return s.parents[pathID(path)]
 }
 
-func pathID(path []string) string { return fmt.Sprintf("%q", path) }
+func pathID(path []string) (id string) {
+	for _, field := range path {
+		id += strconv.Itoa(len(field)) + ":" + field
+	}
+	return id
+}

@@ -156,6 +156,28 @@ func TestRestoreKeepsKeysThatAreCreatedMeanwhile(t *testing.T) {
 	}
 }
 
+func TestRestoreKeepsFieldThatIsPutBetweenSlices(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		const fields = 3 * client.MaxUpdateChanges
+		m := cluster.Form(nodetest.Shape{Agents: 1})[0]
+		updateKey(t, m, "map", numberedFields(fields, "saved"))
+		update(t, m, put("other", "x"))
+		file := save(t, m)
+		update(t, m, del("map"))
+		writes := 0
+		_, _, err := file.restore(m, backup.RestoreOptions{Wins: backup.WinsMissing}, func() error {
+			if writes++; writes == 2 {
+				updateKey(t, m, "map", numberedFields(fields, "client")[fields-1:])
+			}
+			return nil
+		})
+		got := describeKeys(t, m)["map"]
+		if saved, kept := strings.Count(got, "saved"), strings.Count(got, "client"); err != nil || saved != fields-1 || kept != 1 {
+			t.Errorf("got %d saved fields, %d of the client, and %v; want %d and 1", saved, kept, err, fields-1)
+		}
+	})
+}
+
 // A restore spares a lock that is acquired after its listing, or was renewed with a plain SET. It
 // still overwrites a plain key that changes after the listing.
 func TestRestoreKeepsLocksThatTheListingMisses(t *testing.T) {

@@ -21,6 +21,9 @@ type lateCase struct {
 	disjoint      bool            // the racing changes leave room for the late ones
 }
 
+// shortTTL outlasts the steps that precede the merge.
+const shortTTL = 10 * time.Minute
+
 func lateCases() []lateCase {
 	one := func(verb client.Verb, n int64, value string, path ...string) []client.Change {
 		c := client.Change{Verb: verb, N: n, Path: path}
@@ -36,12 +39,14 @@ func lateCases() []lateCase {
 	field := func(value string, path ...string) []client.Change { return one(client.VerbMapPut, 0, value, path...) }
 	remove, persist := one(client.VerbDelete, 0, ""), one(client.VerbPersist, 0, "")
 	expire := []client.Change{{Verb: client.VerbExpire, TTL: 24 * time.Hour}}
-	var large []client.Change
-	for i := range client.MaxUpdateChanges + 10 {
-		large = append(large, field("old", fmt.Sprintf("%05d", i))...)
+	large := numberedFields(client.MaxUpdateChanges+10, "old")
+	var nested []client.Change
+	for _, c := range large {
+		nested = append(nested, field("old", "a", c.Path[0])...)
 	}
 	last := large[len(large)-1].Path[0]
 	return []lateCase{
+		{key: "about-to-expire", initial: []client.Change{{Verb: client.VerbPut, Value: []byte("old"), TTL: shortTTL}}, late: put("late"), racing: put("client")},
 		{key: "added", late: put("late"), racing: put("client")},
 		{key: "alone", initial: put("old"), late: put("late"), disjoint: true},
 		{key: "changed", initial: put("old"), late: put("late"), racing: put("client")},
@@ -51,6 +56,7 @@ func lateCases() []lateCase {
 		{key: "ephemeral", late: put("late"), racing: []client.Change{{Verb: client.VerbPut, Value: []byte("client"), Ephemeral: true}}},
 		{key: "expiring", initial: slices.Concat(put("old"), expire), late: put("late"), racing: persist},
 		{key: "large", initial: slices.Concat(large, expire), late: field("late", last), racing: field("client", last)},
+		{key: "large-nested", initial: nested, late: field("late", "a"), racing: field("client", "a")},
 		{key: "log", initial: slices.Concat(entry("a"), entry("b")), late: entry("late"), racing: entry("client")},
 		{key: "map-child", initial: field("old", "x"), late: field("late", "a"), racing: field("client", "a", "b")},
 		{key: "map-other-field", initial: field("old", "x"), late: field("late", "a"), racing: field("client", "b"), disjoint: true},
@@ -91,16 +97,16 @@ func describeKeys(t *testing.T, m *nodetest.Machine) map[string]string {
 
 // mergeLateCases merges the late writes into a restored keyspace, and calls race between the listing and the first
 // write. It returns the keys of the node that was cut off, the result, and the messages.
-func mergeLateCases(t *testing.T, cluster *nodetest.Cluster, race func(*nodetest.Machine)) (late, merged map[string]string, messages string) {
+func mergeLateCases(t *testing.T, cluster *nodetest.Cluster, cases []lateCase, race func(*nodetest.Machine)) (late, merged map[string]string, messages string) {
 	all := cluster.Form(nodetest.Shape{Agents: 2})
 	remover, cutOff := all[0], all[1]
-	for _, c := range lateCases() {
+	for _, c := range cases {
 		updateKey(t, remover, c.key, c.initial)
 	}
 	nodetest.AwaitConverged(t, "ks", all...)
 	nodetest.Settle(10 * time.Second) // until the initial syncs have ended
 	cluster.Net.Isolate(cutOff.Name())
-	for _, c := range lateCases() {
+	for _, c := range cases {
 		updateKey(t, cutOff, c.key, c.late)
 	}
 	late = describeKeys(t, cutOff)
@@ -124,7 +130,7 @@ func mergeLateCases(t *testing.T, cluster *nodetest.Cluster, race func(*nodetest
 
 func TestLateWritesOfEveryType(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-		late, merged, messages := mergeLateCases(t, cluster, func(*nodetest.Machine) {})
+		late, merged, messages := mergeLateCases(t, cluster, lateCases(), func(*nodetest.Machine) { time.Sleep(shortTTL) })
 		for _, c := range lateCases() {
 			if merged[c.key] != late[c.key] {
 				t.Errorf("%s: got %.200q, want %.200q", c.key, merged[c.key], late[c.key])
@@ -139,7 +145,7 @@ func TestLateWritesOfEveryType(t *testing.T) {
 func TestLateWritesSpareKeysThatChangeMeanwhile(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		var raced map[string]string
-		_, merged, messages := mergeLateCases(t, cluster, func(m *nodetest.Machine) {
+		_, merged, messages := mergeLateCases(t, cluster, lateCases(), func(m *nodetest.Machine) {
 			for _, c := range lateCases() {
 				updateKey(t, m, c.key, c.racing)
 			}
@@ -153,6 +159,39 @@ func TestLateWritesSpareKeysThatChangeMeanwhile(t *testing.T) {
 		}
 		if got := merged["map-other-field"]; !strings.Contains(got, "client") {
 			t.Errorf("the client's field is lost: %s", got)
+		}
+	})
+}
+
+// numberedFields returns the changes that put n fields of a map.
+func numberedFields(n int, value string) (changes []client.Change) {
+	for i := range n {
+		changes = append(changes, client.Change{Verb: client.VerbMapPut, Path: []string{fmt.Sprintf("%05d", i)}, Value: []byte(value)})
+	}
+	return changes
+}
+
+// The last update of a large key has its deadline.
+func TestLateWritesSpareEndOfLargeKey(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		expiring := append(numberedFields(client.MaxUpdateChanges+10, "old"), client.Change{Verb: client.VerbExpire, TTL: 24 * time.Hour})
+		cases := []lateCase{
+			{key: "new", late: expiring, racing: numberedFields(2, "client")[1:]},
+			{
+				key: "persisted", initial: expiring, late: append(numberedFields(1, "late"), client.Change{Verb: client.VerbPersist}),
+				racing: []client.Change{{Verb: client.VerbExpire, TTL: time.Hour}},
+			},
+		}
+		_, merged, messages := mergeLateCases(t, cluster, cases, func(m *nodetest.Machine) {
+			for _, c := range cases {
+				updateKey(t, m, c.key, c.racing)
+			}
+		})
+		if !strings.Contains(merged["new"], "client") || !strings.Contains(messages, `skipped "new"`) {
+			t.Errorf("the client's field is lost, or its key is not listed:\n%s", messages)
+		}
+		if !strings.Contains(merged["persisted"], client.VerbExpire.String()) || !strings.Contains(messages, `skipped "persisted"`) {
+			t.Errorf("the client's deadline is lost, or its key is not listed:\n%s", messages)
 		}
 	})
 }

@@ -169,6 +169,14 @@ func stepsByPath(have, want *KeyState, yield func(have, want *KeyState) bool) {
 	h, w := have.elements(), want.elements()
 	kept := slices.IndexFunc(w, func(e element) bool { return contains(h, e) })
 	sample := w[max(kept, 0):][:1]
+	h, nested := splitNested(have.Kind, h, w)
+	for len(nested) > 0 { // first, so that no step replaces the fields of another slice
+		n := sliceLen(have.Key, nested)
+		if !yield(have.slice(nested[:n]), want.slice(nil)) {
+			return
+		}
+		nested = nested[n:]
+	}
 	for len(h)+len(w) > 0 {
 		nh, nw := sliceLen(have.Key, h), sliceLen(want.Key, w)
 		if nh < len(h) { // both slices must end before the same path
@@ -188,6 +196,27 @@ func stepsByPath(have, want *KeyState, yield func(have, want *KeyState) bool) {
 		current.withDeadlineOf(have)
 	}
 	yield(current, want.slice(sample).withDeadlineOf(want))
+}
+
+// splitNested separates the fields of have that are beneath a field of want from the other elements.
+func splitNested(kind client.Type, have, want []element) (others, nested []element) {
+	if kind != client.TypeMap {
+		return have, nil
+	}
+	for _, e := range have {
+		if i, found := slices.BinarySearchFunc(want, e, comparePaths); !found && i > 0 && strings.HasPrefix(e.path, want[i-1].path) {
+			nested = append(nested, e)
+		} else {
+			others = append(others, e)
+		}
+	}
+	return others, nested
+}
+
+// sharesElementWith reports whether k and other are of one type, and have an element at the same path.
+func (k *KeyState) sharesElementWith(other *KeyState) bool {
+	present := k.elements()
+	return k.Kind == other.Kind && slices.ContainsFunc(other.elements(), func(e element) bool { return contains(present, e) })
 }
 
 func contains(sorted []element, e element) bool {

@@ -158,7 +158,8 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 			m.Left++
 			return nil
 		}
-		if whole.Action == "" || !slices.ContainsFunc(part.Changes, changesDeadline) { // an earlier step may have ended the deadline
+		// If the earlier steps have replaced every element, they may or may not have removed the deadline.
+		if !changesOnlyDeadline(part) || have.sharesElementWith(want) {
 			m.guard(part, h, want)
 		}
 		part.Exists = have.exists() || whole.Action != ""
@@ -187,15 +188,22 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 	return nil
 }
 
-func changesDeadline(c client.Change) bool {
-	return c.Verb == client.VerbExpire || c.Verb == client.VerbPersist
+func changesOnlyDeadline(w *repair.Write) bool {
+	return len(w.Changes) == 1 && (w.Changes[0].Verb == client.VerbExpire || w.Changes[0].Verb == client.VerbPersist)
 }
 
 // replan updates a write whose key another client has changed since the listing.
 func (m *Merger) replan(w *repair.Write) {
 	switch {
 	case w.IfChanged != "":
-		w.Skip(w.IfChanged)
+		now := time.Now()
+		live := slices.DeleteFunc(w.Listed, func(c client.Change) bool {
+			return c.Verb != client.VerbExpire && !c.Expires.IsZero() && !c.Expires.After(now)
+		})
+		if len(live) == len(w.Listed) { // otherwise a value that has expired since the listing may explain the conflict
+			w.Skip(w.IfChanged)
+		}
+		w.Listed = live
 	case m.Combine != nil:
 		w.Skip(undo.Appeared)
 	case m.OnlyMissing && w.Exists, w.Action == undo.Delete && !w.Exists:

@@ -15,6 +15,7 @@ import (
 	"github.com/meshkv/meshkv/internal/fingerprint"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/model/op"
+	"github.com/meshkv/meshkv/internal/model/undo"
 )
 
 // replicationTimeout is how long an update waits for the other replicas; see Merger.AwaitReplicas.
@@ -35,10 +36,10 @@ func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []b
 	for _, w := range batch {
 		changes = append(changes, w.Changes...)
 	}
-	first := op.Condition{OnlyMissing: s.onlyMissing(batch[0]), IfFingerprint: fingerprintOf(changes[:fitting(changes)], batch...)}
-	mixed := slices.ContainsFunc(batch, func(w *repair.Write) bool { return s.onlyMissing(w) != first.OnlyMissing })
+	condition := op.Condition{OnlyMissing: s.onlyMissing(batch[0]), Combine: s.combine(batch[0]), IfFingerprint: fingerprintOf(changes[:fitting(changes)], batch...)}
+	mixed := slices.ContainsFunc(batch, func(w *repair.Write) bool { return s.onlyMissing(w) != condition.OnlyMissing })
 	if len(batch) == 1 || !mixed && fitting(changes) == len(changes) {
-		err := s.write(ctx, changes, first)
+		err := s.write(ctx, changes, condition)
 		if len(batch) == 1 && batch[0].Have.Kind == crdt.KindLog {
 			err = s.shortenLog(ctx, batch[0], err)
 		}
@@ -46,7 +47,7 @@ func (s *updates) Apply(ctx context.Context, batch []*repair.Write) (applied []b
 		case err == nil:
 			return slices.Repeat([]bool{true}, len(batch)), nil
 		case len(batch) > 1 && errors.Is(err, client.ErrTooLarge):
-		case first == (op.Condition{}) || !errors.Is(err, client.ErrConflict):
+		case condition == (op.Condition{}) || !errors.Is(err, client.ErrConflict):
 			return nil, err
 		case len(batch) == 1:
 			batch[0].Exists = true
@@ -79,6 +80,14 @@ func (s *updates) onlyMissing(w *repair.Write) bool {
 	return s.merger.Combine != nil || s.merger.OnlyMissing && !w.Exists
 }
 
+// combine returns client.Call.Combine for w. The later slices of a missing set or map need it, to keep what clients have added.
+func (s *updates) combine(w *repair.Write) *undo.Combine {
+	if m := s.merger; m.Combine != nil || !m.OnlyMissing || !w.Exists || w.Want.Kind != crdt.KindSet && w.Want.Kind != crdt.KindMap {
+		return m.Combine
+	}
+	return new(undo.Combine)
+}
+
 // fingerprintOf returns client.Call.IfFingerprint for an update that has changes of the given writes.
 func fingerprintOf(update []client.Change, writes ...*repair.Write) uint64 {
 	if writes[0].IfChanged == "" {
@@ -91,14 +100,14 @@ func fingerprintOf(update []client.Change, writes ...*repair.Write) uint64 {
 	return fingerprint.Of(update, func(key string) []client.Change { return listed[key] })
 }
 
-// write executes changes in as many updates as they need. Only the first has the condition.
+// write executes changes in as many updates as they need. The later ones have only the condition's Combine.
 func (s *updates) write(ctx context.Context, changes []client.Change, condition op.Condition) error {
 	for len(changes) > 0 {
 		n := fitting(changes)
 		if err := retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() error { return s.updateFlagged(ctx, changes[:n], condition) }); err != nil {
 			return err
 		}
-		changes, condition = changes[n:], op.Condition{}
+		changes, condition = changes[n:], op.Condition{Combine: condition.Combine}
 	}
 	return nil
 }
@@ -129,7 +138,7 @@ func (s *updates) update(ctx context.Context, changes []client.Change, condition
 	m := s.merger
 	call := &client.Call{
 		Op: client.OpUpdate, Keyspace: m.Name(), Steps: changes, Update: &client.UpdateOptions{Override: m.Override},
-		OnlyMissing: condition.OnlyMissing, IfFingerprint: condition.IfFingerprint, Combine: m.Combine, Author: author.Restore,
+		OnlyMissing: condition.OnlyMissing, IfFingerprint: condition.IfFingerprint, Combine: condition.Combine, Author: author.Restore,
 	}
 	if m.AwaitReplicas && !s.skipAcks.Load() {
 		var cancel context.CancelFunc

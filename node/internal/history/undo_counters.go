@@ -64,8 +64,8 @@ func (u *undoer) setCounters(ctx context.Context, writes bool) error {
 	}
 	plan := func(w *repair.Write) {
 		w.Plan = revert.ToCounter(wanted[w.Key], u.source.Cells(w.Key), removed[w.Key], partial, u.Now.UnixMilli())
-		switch seen := wanted[w.Key].IfFingerprint; {
-		case seen != 0 && seen != u.replica.Keyspace.Undo().Fingerprint(w.Key, u.Now.UnixMilli()): // a write after this check fails the plan's own condition
+		switch listed := wanted[w.Key].IfFingerprint; {
+		case listed != 0 && listed != u.replica.Keyspace.Undo().Fingerprint(w.Key, u.Now.UnixMilli()): // a write after this check fails the plan's own condition
 			w.Skip(undo.Changed)
 		case !counters.OnlyMissing || !w.Exists:
 		case counters.Combine != nil:
