@@ -49,6 +49,7 @@ type bridgeState struct {
 	shadowed       map[string]BridgedService // by ID: the bridged instances that a client has replaced
 	bridgedChecks  []client.CheckResult      // of the node
 	bridgeCurrent  bool                      // bridgedChecks are not left over from the previous run, or from before the bridge lost Consul
+	bridgeReads    int                       // how many successful reads of Consul this run has published, up to 2
 	bridgeProblems map[string]problem.Problem
 }
 
@@ -83,6 +84,7 @@ func (b Bridge) Publish(instances []BridgedService, nodeChecks []client.CheckRes
 	}
 	r.bridgeCurrent = nodeChecks != nil
 	if nodeChecks != nil { // first, so that no instance of a drained host appears healthy
+		r.bridgeReads = min(r.bridgeReads+1, 2)
 		r.setBridgedChecks(publishable(nodeChecks, r.bridgedChecks))
 	} else if time.Since(r.graceEnds) >= restartGrace { // well after the instances of the previous run, which are not marked as outdated, are gone
 		defer r.dropFailedBridgedChecks()

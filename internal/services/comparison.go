@@ -35,13 +35,13 @@ type trial struct {
 type comparison struct {
 	obstacles  []string // each describes a change of the address, tags or health, and its fix
 	trials     []trial  // may find more obstacles
-	incomplete bool     // a check has no trial, because it is critical in Consul too
+	incomplete bool     // a check has no trial, as when its result in Consul is critical or outdated
 }
 
-// compare returns nil if the declaration of h in ds would replace nothing that is bridged. If inUse is set, it
-// compares with what the declaration has already replaced. A trial needs a current result from Consul to
-// compare with. The caller holds r.mu.
-func (r *registry) compare(ds *Declarations, h handover, inUse bool) *comparison {
+// compare returns nil if the declaration of h in ds would replace nothing that is bridged. If replaced is set, it
+// also compares with a bridged instance or check that a local one has already replaced. A trial needs a current
+// result from Consul to compare with. The caller holds r.mu.
+func (r *registry) compare(ds *Declarations, h handover, replaced bool) *comparison {
 	c, d, origin := new(comparison), ds.byID[h.Service], ds.origins[h.Service]
 	addTrial := func(def client.HealthCheck, bridged client.CheckStatus) {
 		switch {
@@ -54,14 +54,14 @@ func (r *registry) compare(ds *Declarations, h handover, inUse bool) *comparison
 	}
 	if h.NodeCheck != "" {
 		bridged := r.currentBridgedCheck(h.NodeCheck)
-		if bridged == nil || !inUse && r.checks[h.NodeCheck] != nil {
+		if bridged == nil || !replaced && r.checks[h.NodeCheck] != nil {
 			return nil
 		}
 		addTrial(d.Service.Checks[indexOfCheck(d.Service.Checks, h.NodeCheck)], bridged.Status)
 		return c
 	}
 	var bridged *BridgedService
-	if shadowed, ok := r.shadowed[h.Service]; ok && inUse {
+	if shadowed, ok := r.shadowed[h.Service]; ok && replaced {
 		bridged = &shadowed
 	} else if e := r.entries[h.Service]; e != nil && e.bridged != nil {
 		bridged = e.bridged
@@ -72,6 +72,7 @@ func (r *registry) compare(ds *Declarations, h handover, inUse bool) *comparison
 		c.obstacles = append(c.obstacles, fmt.Sprintf("%s: the service %q %s", origin, h.Service, cause))
 	}
 	if bridged.Outdated != "" {
+		c.incomplete = true
 		return c
 	}
 	for _, def := range d.Service.Checks {
@@ -85,7 +86,7 @@ func (r *registry) compare(ds *Declarations, h handover, inUse bool) *comparison
 }
 
 // runTrials runs all trials concurrently, and adds the obstacles that they find. The result is invalid if ctx is done.
-func runTrials(ctx context.Context, dial dialFunc, comparisons map[handover]*comparison) {
+func runTrials(ctx context.Context, dial dialFunc, comparisons ...*comparison) {
 	var running sync.WaitGroup
 	var mu sync.Mutex
 	for _, c := range comparisons {

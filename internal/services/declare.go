@@ -2,6 +2,7 @@ package services
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -81,27 +82,35 @@ func (ds *Declarations) attach(d *definition, c client.HealthCheck, script Scrip
 // A declared service replaces a client's registration with the same ID. The checks and the
 // maintenance that clients add to a declared service last for as long as the service does.
 func (c *Catalog) Declare(ds *Declarations) (changed bool, err error) {
-	return c.declare(ds, false)
+	return c.declare(ds, false, nil)
 }
 
-// declare is like Declare. If changesOnly is set, it skips the unchanged declarations, so that it
-// does not undo what clients have done to their services.
-func (c *Catalog) declare(ds *Declarations, changesOnly bool) (changed bool, err error) {
+var errOutdated = errors.New("the precondition of the declaration no longer holds")
+
+// declareChanges is like Declare, but skips the unchanged declarations, so that it does not undo what clients
+// have done to their services. Unless valid is nil, it first calls valid with the registry's locks held, and
+// fails with errOutdated if the result is false.
+func (c *Catalog) declareChanges(ds *Declarations, valid func() bool) error {
+	_, err := c.declare(ds, true, valid)
+	return err
+}
+
+func (c *Catalog) declare(ds *Declarations, changesOnly bool, valid func() bool) (changed bool, err error) {
 	if len(ds.byID) > 0 {
 		if err := c.prepareWrite(); err != nil {
 			return false, err
 		}
 	}
-	return c.registry.declare(ds, changesOnly)
-}
-
-func (r *registry) declare(ds *Declarations, changesOnly bool) (changed bool, err error) {
+	r := c.registry
 	r.changeMu.Lock()
 	defer r.changeMu.Unlock()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
 		return false, client.ErrDraining
+	}
+	if valid != nil && !valid() {
+		return false, errOutdated
 	}
 	plan, err := r.plan(ds, changesOnly)
 	if err != nil {

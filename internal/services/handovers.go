@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/meshkv/meshkv/client"
@@ -24,8 +25,12 @@ import (
 const (
 	// handoversFormat is the version of handoversFile.
 	handoversFormat = 1
-	// handoverInterval is how often a node retries a comparison that lacks a result from Consul.
+	// handoverInterval is how often a node checks whether a pending handover can proceed.
 	handoverInterval = time.Second
+	// handoverRetry is the delay before a node repeats a comparison, a declaration or a save that has failed.
+	handoverRetry = 30 * time.Second
+	// handoverReportAfter is how long a declaration can wait for its first comparison before that is a problem.
+	handoverReportAfter = time.Minute
 )
 
 // A handover is the move of one declaration from Consul to this node. Exactly one of its IDs is set.
@@ -37,21 +42,24 @@ type handover struct {
 type handoverState string
 
 const (
-	handoverWaiting     handoverState = "waiting"     // not in use until it has been compared
+	handoverWaiting     handoverState = "waiting"     // not in use until a comparison succeeds
 	handoverProvisional handoverState = "provisional" // in use without a comparison, because Consul was unreadable
 	handoverDone        handoverState = "done"        // in use, and never compared again
-	handoverRejected    handoverState = "rejected"    // not in use until its definition changes, or a reload succeeds
 )
 
-func (s handoverState) inUse() bool   { return s == handoverProvisional || s == handoverDone }
-func (s handoverState) pending() bool { return s == handoverProvisional || s == handoverWaiting }
+func (s handoverState) inUse() bool { return s == handoverProvisional || s == handoverDone }
 
 type handoverStatus struct {
 	handover
 	State  handoverState `json:"state"`
-	Digest string        `json:"digest,omitempty"` // of the rejected definition
-	Causes []string      `json:"causes,omitempty"` // of the rejection
+	Digest string        `json:"digest,omitempty"` // of the definition, if a comparison has rejected it
+	Causes []string      `json:"causes,omitempty"` // why the last attempt has failed
+
+	retryAt time.Time // the earliest time for the next attempt
 }
+
+// rejected reports whether the declaration is known to differ from Consul's. It then never becomes provisional.
+func (s handoverStatus) rejected() bool { return s.Digest != "" }
 
 type storedHandovers struct {
 	Format    int              `json:"format"`
@@ -63,19 +71,24 @@ type storedHandovers struct {
 // restart. The outcome is stored, because after a boot neither Consul nor the application may be
 // running yet. Handovers is safe for concurrent use.
 type Handovers struct {
-	c *Catalog
+	c       *Catalog
+	started time.Time
 
-	mu     iomutex.Mutex // protects the fields below; acquired before the registry's locks
-	files  *Declarations // from the start, or from the last successful reload
-	status map[handover]handoverStatus
-	saved  string // the contents of handoversFile
+	mu      iomutex.Mutex // protects the fields below; acquired before the registry's locks
+	files   *Declarations // from the start, or from the last successful reload
+	status  map[handover]handoverStatus
+	inTrial map[handover]bool
+
+	saved       string    // the contents of handoversFile, or "" if they are unknown
+	dirty       bool      // status may differ from saved
+	saveRetryAt time.Time // zero unless the last save has failed
 }
 
-// StartHandovers declares the part of ds that the node's previous run used. If that run had no bridge,
-// there is no bridged instance to preserve, and it declares everything. The caller must call
+// StartHandovers declares the part of ds that the node's previous run used. If that run stored no state, as
+// without a bridge or a data directory, it declares all of ds without a comparison. The caller must call
 // [Handovers.Advance] after the bridge's first attempt to read Consul, and then [Handovers.Run].
 func (b Bridge) StartHandovers(ds *Declarations) (*Handovers, error) {
-	hs := &Handovers{c: b.c, files: ds, status: make(map[handover]handoverStatus)}
+	hs := &Handovers{c: b.c, started: time.Now(), files: ds, status: make(map[handover]handoverStatus), inTrial: make(map[handover]bool)}
 	previous, err := hs.load()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		b.c.registry.log.Warn("failed to read which service files have moved from Consul, so this node uses all of them; run 'meshkv compare-consul'", "err", err)
@@ -83,17 +96,17 @@ func (b Bridge) StartHandovers(ds *Declarations) (*Handovers, error) {
 	for _, h := range ds.handovers() {
 		switch s := previous[h]; {
 		case err != nil:
-			hs.set(h, handoverDone)
-		case s.State.inUse(), s.State == handoverRejected && s.Digest == ds.digest(h):
-			hs.status[h] = s
+			hs.set(h.in(handoverDone))
+		case s.State.inUse(), s.Digest == ds.digest(h):
+			hs.set(s)
 		default:
-			hs.set(h, handoverWaiting)
+			hs.set(h.in(handoverWaiting))
 		}
 	}
 	if _, err := b.c.Declare(hs.inUse()); err != nil {
 		return nil, err
 	}
-	hs.saveAndReport()
+	hs.save()
 	return hs, nil
 }
 
@@ -115,19 +128,21 @@ func (b Bridge) ForgetHandovers() {
 
 // Reload is like [Catalog.Declare], but first compares ds with the bridged instances and checks that it would
 // replace, and runs its checks once. If it finds an obstacle, it declares nothing, and records the rejection.
+// A provisional declaration stays provisional unless Reload can compare it completely.
 func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool, err error) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	defer hs.saveAndReport()
+	defer hs.report()
+	defer hs.save()
 	r, comparisons := hs.c.registry, make(map[handover]*comparison)
 	r.mu.Lock()
 	for _, h := range ds.handovers() {
-		if c := r.compare(ds, h, false); c != nil {
+		if c := r.compare(ds, h, hs.status[h].State == handoverProvisional); c != nil {
 			comparisons[h] = c
 		}
 	}
 	r.mu.Unlock()
-	runTrials(ctx, r.dial, comparisons)
+	runTrials(ctx, r.dial, slices.Collect(maps.Values(comparisons))...)
 	if ctx.Err() != nil {
 		return false, ctx.Err()
 	}
@@ -135,7 +150,7 @@ func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool
 	for h, c := range comparisons {
 		obstacles = append(obstacles, c.obstacles...)
 		if len(c.obstacles) > 0 && !hs.status[h].State.inUse() {
-			hs.reject(ds, h, c.obstacles...)
+			hs.set(ds.outcome(h, c))
 		}
 	}
 	if len(obstacles) > 0 {
@@ -144,115 +159,168 @@ func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool
 	if changed, err = hs.c.Declare(ds); err != nil {
 		return changed, err
 	}
-	hs.files = ds
-	clear(hs.status)
+	before := hs.status
+	hs.files, hs.status = ds, make(map[handover]handoverStatus)
 	for _, h := range ds.handovers() {
-		hs.set(h, handoverDone)
+		if c := comparisons[h]; before[h].State == handoverProvisional && (c == nil || c.incomplete) {
+			hs.set(before[h])
+		} else {
+			hs.set(h.in(handoverDone))
+		}
 	}
 	return changed, nil
 }
 
 // Advance makes the decisions that need no trial, so it does not wait for any check.
-func (hs *Handovers) Advance() { hs.advance() }
-
-// Run completes the handovers that the start has left pending. It returns when none remains, or ctx is done.
-func (hs *Handovers) Run(ctx context.Context) {
-	for {
-		comparisons, pending := hs.advance()
-		runTrials(ctx, hs.c.registry.dial, comparisons)
-		if !pending || ctx.Err() != nil {
-			return
-		}
-		hs.mu.Lock()
-		hs.conclude(comparisons, nil)
-		hs.mu.Unlock()
-		if wait.Sleep(ctx, handoverInterval) != nil {
-			return
-		}
-	}
-}
-
-// advance implements Advance. It returns the comparisons whose trials can run now, and whether any handover was pending.
-func (hs *Handovers) advance() (needTrials map[handover]*comparison, pending bool) {
+func (hs *Handovers) Advance() {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	r, needTrials, decided := hs.c.registry, make(map[handover]*comparison), make(map[handover]*comparison)
-	var unreadable []handover
-	r.mu.Lock()
-	for h, s := range hs.status {
-		if !s.State.pending() {
+	hs.advance()
+}
+
+// Run compares the declarations that are not done, and retries failed saves, until ctx is done.
+// A slow check delays only its own declaration.
+func (hs *Handovers) Run(ctx context.Context) {
+	var trials sync.WaitGroup
+	for ctx.Err() == nil {
+		hs.mu.Lock()
+		files := hs.files
+		for h, c := range hs.advance() {
+			hs.inTrial[h] = true
+			trials.Go(func() { hs.try(ctx, files, h, c) })
+		}
+		hs.mu.Unlock()
+		_ = wait.Sleep(ctx, handoverInterval) // it fails only if ctx is done
+	}
+	trials.Wait()
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	hs.save()
+}
+
+// advance implements Advance, and returns the comparisons whose trials can run now. The caller holds hs.mu.
+func (hs *Handovers) advance() map[handover]*comparison {
+	r, needTrials := hs.c.registry, make(map[handover]*comparison)
+	var decisions []decision
+	for _, h := range hs.files.handovers() {
+		s := hs.status[h]
+		if s.State == handoverDone {
 			continue
 		}
-		pending = true
-		switch c := r.compare(hs.files, h, s.State.inUse()); {
-		case !r.bridgeCurrent:
-			if s.State == handoverWaiting {
-				unreadable = append(unreadable, h)
+		r.mu.Lock()
+		c, current, confirmed := hs.compare(s), r.bridgeCurrent, r.bridgeReads >= 2
+		r.mu.Unlock()
+		lacking := c == nil && current && confirmed // a single read may fall into a "consul reload", which empties the lists
+		switch {
+		case time.Now().Before(s.retryAt) && !(lacking && s.rejected()):
+		case lacking:
+			decisions = append(decisions, decision{s, h.in(handoverDone), nil})
+		case c == nil || !current:
+			if s.State == handoverWaiting && !s.rejected() {
+				decisions = append(decisions, decision{s, h.in(handoverProvisional), nil})
 			}
-		case c == nil:
-			decided[h] = new(comparison)
-		case r.drainsOwnInstance(h.Service):
+		case hs.inTrial[h]:
 		case len(c.obstacles) > 0, len(c.trials) == 0 && !c.incomplete:
-			decided[h] = c
+			decisions = append(decisions, decision{s, hs.files.outcome(h, c), c})
 		case !c.incomplete: // after a boot, Consul's checks are critical until the application runs
 			needTrials[h] = c
 		}
 	}
-	r.mu.Unlock()
-	hs.conclude(decided, unreadable)
-	return needTrials, pending
+	hs.apply(decisions...)
+	if hs.dirty && !time.Now().Before(hs.saveRetryAt) {
+		hs.save()
+	}
+	hs.report()
+	return needTrials
 }
 
-// drainsOwnInstance reports whether a client keeps the instance in maintenance at this node, which would
-// end if the bridged instance returned. The caller holds r.mu.
-func (r *registry) drainsOwnInstance(id string) bool {
-	e := r.entries[id]
-	return id != "" && e != nil && e.Maintenance
+// compare compares the declaration of s in hs.files with Consul's. The caller holds hs.mu and the registry's mu.
+func (hs *Handovers) compare(s handoverStatus) *comparison {
+	r := hs.c.registry
+	c := r.compare(hs.files, s.handover, s.State == handoverProvisional || s.rejected())
+	if e := r.entries[s.Service]; c != nil && s.State == handoverProvisional && s.Service != "" && e != nil && e.Maintenance {
+		return &comparison{incomplete: true} // a rejection would restore the bridged instance, which is not drained
+	}
+	return c
 }
 
-// conclude applies the outcome of finished comparisons, and puts the declarations in provisional into use.
-// It skips the handovers that a reload has decided meanwhile. The caller holds hs.mu.
-func (hs *Handovers) conclude(comparisons map[handover]*comparison, provisional []handover) {
-	if len(comparisons)+len(provisional) == 0 {
+// try runs the trials of c, and applies the result unless a reload or Consul has decided h meanwhile.
+func (hs *Handovers) try(ctx context.Context, files *Declarations, h handover, c *comparison) {
+	runTrials(ctx, hs.c.registry.dial, c)
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	delete(hs.inTrial, h)
+	if ctx.Err() == nil && hs.files == files && hs.status[h].State != handoverDone {
+		hs.apply(decision{hs.status[h], files.outcome(h, c), c})
+	}
+}
+
+// A decision changes the status of one handover.
+type decision struct {
+	from, to handoverStatus
+	basis    *comparison // nil if Consul had nothing to compare with
+}
+
+// outdated reports whether the comparison behind d no longer applies, as after a drain, a change in
+// Consul or the loss of Consul. The caller holds hs.mu and the registry's mu.
+func (hs *Handovers) outdated(d decision) bool {
+	if d.basis == nil {
+		return false
+	}
+	switch now := hs.compare(d.from); {
+	case now == nil, !hs.c.registry.bridgeCurrent:
+		return true
+	case len(now.obstacles) > 0:
+		return len(d.basis.obstacles) == 0
+	default:
+		return now.incomplete
+	}
+}
+
+// apply declares or withdraws definitions according to the decisions that are not outdated. If that
+// fails, it bisects them, so that a conflict delays only its own definition. The caller holds hs.mu.
+func (hs *Handovers) apply(decisions ...decision) {
+	if len(decisions) == 0 {
 		return
 	}
-	before := maps.Clone(hs.status)
-	for _, h := range provisional {
-		hs.set(h, handoverProvisional)
+	for _, d := range decisions {
+		hs.set(d.to)
 	}
-	for h, c := range comparisons {
-		switch {
-		case !before[h].State.pending():
-		case len(c.obstacles) > 0:
-			hs.reject(hs.files, h, c.obstacles...)
-		default:
-			hs.set(h, handoverDone)
-		}
-	}
-	_, err := hs.c.declare(hs.inUse(), true)
-	if errors.Is(err, client.ErrDraining) {
-		hs.status = before
+	err := hs.c.declareChanges(hs.inUse(), func() bool { return !slices.ContainsFunc(decisions, hs.outdated) })
+	if err == nil {
 		return
 	}
-	if err != nil { // such as a conflict with a client's registration, which a reload would reject too
-		for h, s := range hs.status {
-			if s.State.inUse() && !before[h].State.inUse() {
-				hs.reject(hs.files, h, err.Error())
-			}
-		}
-		if _, err := hs.c.declare(hs.inUse(), true); err != nil {
-			hs.c.registry.log.Warn("failed to apply the service files; run 'meshkv reload'", "err", err)
-		}
+	for _, d := range decisions {
+		hs.set(d.from)
 	}
-	hs.saveAndReport()
+	switch s, half := decisions[0].from, len(decisions)/2; {
+	case errors.Is(err, client.ErrDraining):
+	case half > 0:
+		hs.apply(decisions[:half]...)
+		hs.apply(decisions[half:]...)
+	case errors.Is(err, errOutdated):
+	case s.State.inUse():
+		hs.c.registry.log.Warn("failed to apply the comparison of a service file with Consul; will retry", "err", err)
+		s.retryAt = time.Now().Add(handoverRetry)
+		hs.set(s)
+	default: // such as a conflict with a client's registration
+		hs.set(handoverStatus{handover: s.handover, State: handoverWaiting, Causes: []string{err.Error()}, retryAt: time.Now().Add(handoverRetry)})
+	}
 }
 
-func (hs *Handovers) set(h handover, state handoverState) {
-	hs.status[h] = handoverStatus{handover: h, State: state}
+func (hs *Handovers) set(s handoverStatus) { hs.status[s.handover], hs.dirty = s, true }
+
+// in returns a status of h that records no failure.
+func (h handover) in(state handoverState) handoverStatus {
+	return handoverStatus{handover: h, State: state}
 }
 
-func (hs *Handovers) reject(ds *Declarations, h handover, causes ...string) {
-	hs.status[h] = handoverStatus{h, handoverRejected, ds.digest(h), slices.Sorted(slices.Values(causes))}
+// outcome returns the status of h after the finished comparison c.
+func (ds *Declarations) outcome(h handover, c *comparison) handoverStatus {
+	if len(c.obstacles) == 0 {
+		return h.in(handoverDone)
+	}
+	return handoverStatus{h, handoverWaiting, ds.digest(h), slices.Sorted(slices.Values(c.obstacles)), time.Now().Add(handoverRetry)}
 }
 
 // inUse returns the part of the files that the node should declare. The caller holds hs.mu.
@@ -274,32 +342,55 @@ func (hs *Handovers) inUse() *Declarations {
 	return ds
 }
 
-// saveAndReport stores the state, and reports the rejections as a problem of the bridge. A node
-// must start with a full disk, so a failure is only logged. The caller holds hs.mu.
-func (hs *Handovers) saveAndReport() {
-	all := slices.SortedFunc(maps.Values(hs.status), func(a, b handoverStatus) int {
-		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.NodeCheck, b.NodeCheck))
-	})
+// report sets the bridge's problem that lists the unused definitions. The caller holds hs.mu.
+func (hs *Handovers) report() {
 	var causes []string
-	for _, s := range all {
+	for h, s := range hs.status {
 		causes = append(causes, s.Causes...)
+		if s.State == handoverWaiting && len(s.Causes) == 0 && time.Since(hs.started) > handoverReportAfter {
+			causes = append(causes, fmt.Sprintf("%s: %s has waited for over a minute for its comparison with Consul: "+
+				"make its checks pass in both systems, or reload to skip those that are critical in Consul", hs.files.origins[h.Service], h.describe()))
+		}
 	}
 	var cause string
 	if len(causes) > 0 {
-		cause = "this node has rejected definitions in its service files, and leaves them to its Consul agent: " + truncate(joinCauses(causes), maxOutput)
+		cause = "this node does not use some definitions in its service files: " + truncate(joinCauses(causes), maxOutput)
 	}
-	hs.c.Bridge().Report("service-files", cause, "correct or remove those definitions, and run 'meshkv reload'")
+	hs.c.Bridge().Report("service-files", cause, "correct each cause or remove its definition, and run 'meshkv reload'")
+}
 
+func (h handover) describe() string {
+	if h.NodeCheck != "" {
+		return fmt.Sprintf("the check %q", h.NodeCheck)
+	}
+	return fmt.Sprintf("the service %q", h.Service)
+}
+
+// save stores the state. A node must start with a full disk, so a failure is only logged, and
+// [Handovers.Run] retries. The caller holds hs.mu.
+func (hs *Handovers) save() {
+	all := slices.SortedFunc(maps.Values(hs.status), func(a, b handoverStatus) int {
+		return cmp.Or(strings.Compare(a.Service, b.Service), strings.Compare(a.NodeCheck, b.NodeCheck))
+	})
 	r := hs.c.registry
+	path := filepath.Join(r.store.dir, handoversFile)
 	text, _ := json.Marshal(storedHandovers{handoversFormat, all}) // it holds only strings
-	if text = append(text, '\n'); r.store.dir == "" || string(text) == hs.saved {
+	text = append(text, '\n')
+	var err error
+	if r.store.dir != "" && string(text) != hs.saved {
+		err = r.store.replace(path, text)
+	}
+	if err == nil {
+		hs.saved, hs.dirty, hs.saveRetryAt = string(text), false, time.Time{}
 		return
 	}
-	if err := r.store.replace(filepath.Join(r.store.dir, handoversFile), text); err != nil {
-		r.log.Warn("failed to save which service files have moved from Consul; run 'meshkv reload' before you restart this node", "err", err)
-		return
+	if !slices.ContainsFunc(all, func(s handoverStatus) bool { return s.State != handoverDone }) {
+		err = errors.Join(err, r.store.remove(path)) // a start without the file also treats everything as done
 	}
-	hs.saved = string(text)
+	if hs.saveRetryAt.IsZero() {
+		r.log.Warn("failed to save which service files have moved from Consul; will retry", "err", err)
+	}
+	hs.saved, hs.dirty, hs.saveRetryAt = "", true, time.Now().Add(handoverRetry)
 }
 
 // load returns the state of the previous run. It fails with fs.ErrNotExist if that run has stored none.

@@ -351,3 +351,161 @@ func TestStopInterruptsTrial(t *testing.T) {
 		h.start()
 	})
 }
+
+func TestRejectedServiceIsComparedAgain(t *testing.T) {
+	for _, when := range []string{"periodically", "at a start"} {
+		t.Run(when, func(t *testing.T) {
+			runMoving(t, func(t *testing.T, h movingHost) {
+				h.writeFile(movedWeb)
+				h.restart()
+				h.expectAnswers("passing", true)
+				h.expectProblem("would change from passing to critical")
+				defer h.serveApp(0)()
+				if when == "periodically" {
+					h.expect(30*time.Second, "web-1=passing")
+				} else {
+					h.restart()
+				}
+				h.expectAnswers("passing", false)
+				h.expectProblem("")
+			})
+		})
+	}
+}
+
+func TestRejectedServiceMovesOnceConsulLacksIt(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		h.writeFile(webWithoutAddress)
+		h.restart()
+		h.expectAnswers("10.9.0.1[]passing", true)
+		h.stop()
+		h.consul.Deregister("web-1") // for only the first read of the next run, as during "consul reload"
+		h.start()
+		h.consul.Register("web", "web-1", 80)
+		h.expectAnswers("10.9.0.1[]passing", true)
+
+		h.consul.Deregister("web-1")
+		h.expectAnswers("passing", false)
+		h.expectProblem("")
+	})
+}
+
+func TestConflictDelaysOnlyItsOwnService(t *testing.T) {
+	for name, start := range map[string]func(movingHost){"with Consul": movingHost.restart, "without Consul": movingHost.rebootWithoutConsul} {
+		t.Run(name, func(t *testing.T) {
+			runMoving(t, func(t *testing.T, h movingHost) {
+				h.consul.Deregister("web-1")
+				nodetest.Settle(5 * time.Second)
+				taken := client.HealthCheck{ID: "taken", Name: "taken", TTL: time.Hour}
+				h.must(h.catalog().Register(t.Context(), client.Service{Name: "old", Checks: []client.HealthCheck{taken}}, nil))
+				h.writeFile(`service { name = "db" }` + "\n" + `service { name = "queue", check { id = "taken", ttl = "1h" } }`)
+				start(h)
+				h.expect(5*time.Second, "db=passing old=critical")
+				h.expectProblem(`the check ID "taken" is already used`)
+
+				h.must(h.catalog().Deregister(t.Context(), "old"))
+				nodetest.Settle(35 * time.Second)
+				h.expect(time.Second, "db=passing queue=critical")
+			})
+		})
+	}
+}
+
+func TestReloadOutlastsFailedSave(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		h.writeFile(movedWeb)
+		if h.reload() == nil {
+			t.Fatal("the reload has accepted a failing check")
+		}
+		defer h.serveApp(0)()
+		path := filepath.Join(h.options.Settings.DataDir, "services", "handovers")
+		rejection, err := os.ReadFile(path)
+		h.must(err)
+		h.must(os.Remove(path))
+		h.must(os.MkdirAll(filepath.Join(path, "obstacle"), 0o700))
+		h.must(h.reload())
+		h.must(os.RemoveAll(path))
+		h.must(os.WriteFile(path, rejection, 0o600))
+
+		nodetest.Settle(35 * time.Second)
+		if text, _ := os.ReadFile(path); !strings.Contains(string(text), `"done"`) {
+			t.Errorf("the agent has not retried the save: %s", text)
+		}
+		h.rebootWithoutConsul()
+		nodetest.Settle(15 * time.Second)
+		h.expectAnswers("passing", false)
+	})
+}
+
+func TestFailedSaveRemovesOutdatedRejection(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		h.writeFile(movedWeb)
+		if h.reload() == nil {
+			t.Fatal("the reload has accepted a failing check")
+		}
+		defer h.serveApp(0)()
+		h.must(os.MkdirAll(filepath.Join(h.options.Settings.DataDir, "services", "handovers.new", "obstacle"), 0o700))
+		h.must(h.reload())
+		h.rebootWithoutConsul()
+		nodetest.Settle(15 * time.Second)
+		h.expectAnswers("passing", false)
+	})
+}
+
+func TestOutdatedTrialIsDiscarded(t *testing.T) {
+	for _, event := range []string{"drain", "loss of Consul"} {
+		t.Run(event, func(t *testing.T) {
+			runMoving(t, func(t *testing.T, h movingHost) {
+				stopApp := h.serveApp(time.Hour)
+				h.reboot(movedWeb)
+				h.startConsul() // starts the trial
+				if event == "drain" {
+					h.must(h.catalog().SetMaintenance(t.Context(), "web-1", true, "drained"))
+				} else {
+					h.consul.SetACL(fakeconsul.DenyAll)
+					nodetest.Settle(15 * time.Second)
+				}
+				stopApp() // fails the trial
+				h.expectAnswers("critical", false)
+			})
+		})
+	}
+}
+
+func TestLongWaitIsReported(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		defer h.serveApp(0)()
+		h.consul.SetCheck("web-1", client.CheckCritical, "fails only in Consul")
+		h.writeFile(movedWeb)
+		h.restart()
+		nodetest.Settle(50 * time.Second)
+		h.expectProblem("")
+		nodetest.Settle(15 * time.Second)
+		h.expectProblem(`the service "web-1" has waited for over a minute`)
+
+		h.must(h.reload())
+		h.expectProblem("")
+		nodetest.Settle(10 * time.Second)
+		h.expectAnswers("passing", false)
+	})
+}
+
+func TestReloadDoesNotSkipProvisionalComparison(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		h.consul.SetCheck("web-1", client.CheckCritical, "not started")
+		h.reboot(movedWeb)
+		h.must(h.reload()) // without Consul
+		h.startConsul()
+		h.writeFile(webWithoutAddress)
+		if err := h.reload(); err == nil || !strings.Contains(err.Error(), "set its address") {
+			t.Errorf("reload without an address: got %v", err)
+		}
+		h.writeFile(movedWeb)
+		h.must(h.reload()) // without a result to compare with
+		h.expectAnswers("critical", false)
+
+		h.consul.SetCheck("web-1", client.CheckPassing, "OK")
+		h.expectAnswers("passing", true)
+		h.expectProblem("would change from passing to critical")
+	})
+}
