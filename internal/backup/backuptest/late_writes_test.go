@@ -195,3 +195,31 @@ func TestLateWritesSpareEndOfLargeKey(t *testing.T) {
 		}
 	})
 }
+
+// A map is empty once its last field has expired, and then has no deadline.
+func TestLateWritesKeepDeadlineIfFieldExpiresMeanwhile(t *testing.T) {
+	shortLived := []client.Change{
+		{Verb: client.VerbMapPut, Path: []string{"z"}, Value: []byte("old"), TTL: shortTTL}, {Verb: client.VerbExpire, TTL: 24 * time.Hour},
+	}
+	large := numberedFields(client.MaxUpdateChanges+10, "late")
+	var nested []client.Change
+	for _, c := range large {
+		nested = append(nested, client.Change{Verb: client.VerbMapPut, Path: []string{"a", c.Path[0]}, Value: c.Value})
+	}
+	for _, c := range []lateCase{
+		{key: "replaced", initial: shortLived, late: []client.Change{{Verb: client.VerbMapPut, Path: []string{"z"}, Value: []byte("late")}}},
+		{key: "grown", initial: shortLived, late: large},
+		{key: "renewed", initial: shortLived, late: slices.Concat(large, []client.Change{{Verb: client.VerbExpire, TTL: 48 * time.Hour}})},
+		{key: "nested", initial: slices.Concat(nested, shortLived), late: []client.Change{{Verb: client.VerbMapPut, Path: []string{"a"}, Value: []byte("late")}}},
+	} {
+		t.Run(c.key, func(t *testing.T) {
+			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+				_, merged, messages := mergeLateCases(t, cluster, []lateCase{c}, func(*nodetest.Machine) { time.Sleep(shortTTL) })
+				got := merged[c.key]
+				if !strings.Contains(got, "late") || !strings.Contains(got, client.VerbExpire.String()) || strings.Contains(messages, "skipped") {
+					t.Errorf("got %.100q, want the late fields and a deadline; messages:\n%s", got, messages)
+				}
+			})
+		})
+	}
+}

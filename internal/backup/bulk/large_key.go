@@ -1,6 +1,7 @@
 package bulk
 
 import (
+	"bytes"
 	"iter"
 	"slices"
 	"sort"
@@ -57,10 +58,10 @@ func isCollection(t client.Type) bool { return t == client.TypeSet || t == clien
 
 // sliceLen returns how many of the first elements of a key fit in one update.
 func sliceLen(key string, elements []element) int {
-	bytes := 2 * (changeBytes + len(key))
+	size := 2 * (changeBytes + len(key))
 	for i, e := range elements {
-		bytes += changeBytes + len(key) + 1 + len(e.path) + len(e.value)
-		if i == sliceLimit || i > 0 && bytes > client.MaxUpdateBytes {
+		size += changeBytes + len(key) + 1 + len(e.path) + len(e.value)
+		if i == sliceLimit || i > 0 && size > client.MaxUpdateBytes {
 			return i
 		}
 	}
@@ -169,8 +170,10 @@ func stepsByPath(have, want *KeyState, yield func(have, want *KeyState) bool) {
 	h, w := have.elements(), want.elements()
 	kept := slices.IndexFunc(w, func(e element) bool { return contains(h, e) })
 	sample := w[max(kept, 0):][:1]
+	mayBeEmptied := !have.sharesLastingElement(want) && !slices.EqualFunc(h, w, sameElement)
+	// Remove the nested fields first, because a put of their parent would also remove fields that a later step expects.
 	h, nested := splitNested(have.Kind, h, w)
-	for len(nested) > 0 { // first, so that no step replaces the fields of another slice
+	for len(nested) > 0 {
 		n := sliceLen(have.Key, nested)
 		if !yield(have.slice(nested[:n]), want.slice(nil)) {
 			return
@@ -191,8 +194,8 @@ func stepsByPath(have, want *KeyState, yield func(have, want *KeyState) bool) {
 		h, w = h[nh:], w[nw:]
 	}
 	current := have.slice(sample)
-	// Unless an element is kept, the key may have been empty, and so needs its deadline again.
-	if permanent := countValues(want.Changes) == len(want.Changes); kept >= 0 || permanent {
+	// A key that may have been empty needs its deadline again.
+	if permanent := countValues(want.Changes) == len(want.Changes); !mayBeEmptied || permanent {
 		current.withDeadlineOf(have)
 	}
 	yield(current, want.slice(sample).withDeadlineOf(want))
@@ -213,10 +216,14 @@ func splitNested(kind client.Type, have, want []element) (others, nested []eleme
 	return others, nested
 }
 
-// sharesElementWith reports whether k and other are of one type, and have an element at the same path.
-func (k *KeyState) sharesElementWith(other *KeyState) bool {
-	present := k.elements()
-	return k.Kind == other.Kind && slices.ContainsFunc(other.elements(), func(e element) bool { return contains(present, e) })
+// sharesLastingElement reports whether k and other are of one type, and k has an element without a TTL at a path that other has too.
+func (k *KeyState) sharesLastingElement(other *KeyState) bool {
+	others := other.elements()
+	return k.Kind == other.Kind && slices.ContainsFunc(k.elements(), func(e element) bool { return e.expiresMs == 0 && contains(others, e) })
+}
+
+func sameElement(a, b element) bool {
+	return a.path == b.path && a.expiresMs == b.expiresMs && bytes.Equal(a.value, b.value)
 }
 
 func contains(sorted []element, e element) bool {

@@ -158,8 +158,9 @@ func (m *Merger) mergeLarge(have, want *KeyState, steps iter.Seq2[*KeyState, *Ke
 			m.Left++
 			return nil
 		}
-		// If the earlier steps have replaced every element, they may or may not have removed the deadline.
-		if !changesOnlyDeadline(part) || have.sharesElementWith(want) {
+		// Without a lasting element, the earlier steps may have emptied the key and removed its deadline, so a
+		// later step that only changes the deadline has no condition.
+		if whole.Action == "" || !changesOnlyDeadline(part) || have.sharesLastingElement(want) {
 			m.guard(part, h, want)
 		}
 		part.Exists = have.exists() || whole.Action != ""
@@ -196,14 +197,11 @@ func changesOnlyDeadline(w *repair.Write) bool {
 func (m *Merger) replan(w *repair.Write) {
 	switch {
 	case w.IfChanged != "":
-		now := time.Now()
-		live := slices.DeleteFunc(w.Listed, func(c client.Change) bool {
-			return c.Verb != client.VerbExpire && !c.Expires.IsZero() && !c.Expires.After(now)
-		})
-		if len(live) == len(w.Listed) { // otherwise a value that has expired since the listing may explain the conflict
+		// A value that has expired since the listing also causes a conflict, so retry without it.
+		listed := len(w.Listed)
+		if w.Listed = withoutExpiredValues(w.Listed, time.Now()); len(w.Listed) == listed {
 			w.Skip(w.IfChanged)
 		}
-		w.Listed = live
 	case m.Combine != nil:
 		w.Skip(undo.Appeared)
 	case m.OnlyMissing && w.Exists, w.Action == undo.Delete && !w.Exists:
@@ -211,6 +209,17 @@ func (m *Merger) replan(w *repair.Write) {
 	default:
 		w.Protect(fromFile)
 	}
+}
+
+// withoutExpiredValues removes the values that have expired from the changes of one key, and its deadline along with the last value.
+func withoutExpiredValues(changes []client.Change, now time.Time) []client.Change {
+	live := slices.DeleteFunc(changes, func(c client.Change) bool {
+		return c.Verb != client.VerbExpire && !c.Expires.IsZero() && !c.Expires.After(now)
+	})
+	if len(live) < len(changes) && len(live) == 1 && live[0].Verb == client.VerbExpire {
+		return nil
+	}
+	return live
 }
 
 // count adds a write that was executed or skipped to the result.

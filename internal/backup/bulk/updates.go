@@ -82,10 +82,11 @@ func (s *updates) onlyMissing(w *repair.Write) bool {
 
 // combine returns client.Call.Combine for w. The later slices of a missing set or map need it, to keep what clients have added.
 func (s *updates) combine(w *repair.Write) *undo.Combine {
-	if m := s.merger; m.Combine != nil || !m.OnlyMissing || !w.Exists || w.Want.Kind != crdt.KindSet && w.Want.Kind != crdt.KindMap {
-		return m.Combine
+	m := s.merger
+	if m.Combine == nil && m.OnlyMissing && w.Exists && (w.Want.Kind == crdt.KindSet || w.Want.Kind == crdt.KindMap) {
+		return new(undo.Combine)
 	}
-	return new(undo.Combine)
+	return m.Combine
 }
 
 // fingerprintOf returns client.Call.IfFingerprint for an update that has changes of the given writes.
