@@ -52,6 +52,9 @@ type Attachment struct {
 	WrongExit bool
 	// Others are the namespace's addresses on the engine's own networks.
 	Others []netip.Addr
+	// HairpinErr is the reason why the host cannot set up the replies of the namespace's published
+	// UDP ports to clients on its other networks. AddRoutes cannot correct it.
+	HairpinErr error
 }
 
 // A Bridge is the kernel's side of one host's containers. It is safe for concurrent use.
@@ -216,6 +219,11 @@ func (d *daemon) routeAttached(ctx context.Context) error {
 	self.LeadsOutside = d.askers.leadsOutside
 	attached, _, err := d.Bridge.Attachments(self) // "net status" names a container that remains misrouted
 	for _, a := range attached {
+		if a.HairpinErr != nil && !d.routing.hairpinWarned {
+			d.routing.hairpinWarned = true
+			d.Logger.Warn("published UDP ports may not answer clients on a container's other networks, because nftables is unavailable; "+
+				"install nft, on Linux 5.4 or later, and restart 'meshkv net run'", "container", a.Addr, "err", a.HairpinErr)
+		}
 		if !a.Misrouted && !a.WrongExit {
 			continue
 		}

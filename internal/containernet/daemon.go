@@ -120,9 +120,10 @@ type daemon struct {
 	trustVersion string           // of the roster's verifier; empty until the agent has answered
 
 	routing struct { // of routeContainers
-		sync.Mutex // held during a pass; protects err
-		passes     atomic.Uint64
-		err        error
+		sync.Mutex    // held during a pass; protects err and hairpinWarned
+		passes        atomic.Uint64
+		err           error
+		hairpinWarned bool
 	}
 
 	stateMu sync.Mutex // serializes changeState; acquired before mu

@@ -8,10 +8,15 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/meshkv/meshkv/internal/containernet"
+	"github.com/meshkv/meshkv/internal/testutil/netlab"
 )
 
 func TestPublishedPortsOfOwnHost(t *testing.T) {
@@ -67,7 +72,7 @@ func TestPublishedUDPPortAnswers(t *testing.T) {
 }
 
 // The client is on the server's other network, to which the server has a direct route.
-func TestPublishedUDPPortAnswersNeighbors(t *testing.T) {
+func TestPublishedUDPPortAnswersHairpinRequests(t *testing.T) {
 	h, back, front := newTwoLegged(t)
 	onBack, onFront := h.endpointAt("back", back.addr.Next()), h.endpointAt("front", front.addr.Next())
 	cases := []struct {
@@ -98,13 +103,67 @@ func TestPublishedUDPPortAnswersNeighbors(t *testing.T) {
 		// The port still sends directly to the client's other sockets, and answers direct requests directly.
 		direct, otherAddr := netip.AddrPortFrom(c.direct, c.port), netip.AddrPortFrom(c.client.addr, c.port+3000)
 		must(t, exchangeUDP(server, listenUDP(t, c.client.ns, otherAddr.String()), direct, otherAddr))
-		must(t, exchangeUDP(client, server, clientAddr, direct))
-		must(t, exchangeUDP(client, server, clientAddr, public))
+		// The direct reply stays direct, although a hairpin request overtakes it.
+		must(t, sendUDP(client, server, clientAddr, direct))
+		must(t, sendUDP(client, server, clientAddr, public))
+		if err := sendUDP(server, client, direct, clientAddr); err != nil {
+			t.Errorf("direct reply from port %d after a hairpin request: %v", c.port, err)
+		}
+		newAddr := netip.AddrPortFrom(c.client.addr, c.port+4000)
+		must(t, exchangeUDP(listenUDP(t, c.client.ns, newAddr.String()), server, newAddr, public))
 	}
+
+	// A port that is published later is added to the table.
+	h.daemon.stop(syscall.SIGTERM)
+	h.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", h.addr.String(), "-p", "udp", "--dport", "6003", "-j", "DNAT", "--to", back.addr.String()+":5003")
+	h.startDaemon()
+	server, clientAddr := listenUDP(t, back.ns, ":5003"), netip.AddrPortFrom(onFront.addr, 7003)
+	client := listenUDP(t, onFront.ns, clientAddr.String())
+	await(t, func() error { return exchangeUDP(client, server, clientAddr, netip.AddrPortFrom(h.addr, 6003)) })
+
+	// A client on both networks sends directly from its address on one network to the server's address on the other.
+	s := h.segment("back")
+	// With br_netfilter, the host would drop such a request.
+	h.run("sh", "-c", `[ ! -e "$0" ] || echo 0 >"$0"`, "/proc/sys/net/bridge/bridge-nf-call-iptables")
+	must(t, netlab.Plug(h.ns, s.Bridge, netlab.Port{Name: "third", Inside: onFront.ns, Link: "eth1", Addr: netip.PrefixFrom(onBack.addr.Next(), s.Subnet.Bits())}))
+	for _, ns := range []netlab.Namespace{back.ns, onFront.ns} {
+		h.in(ns).run("sh", "-c", "echo 2 >/proc/sys/net/ipv4/conf/all/rp_filter")
+	}
+	clientAddr = netip.AddrPortFrom(onFront.addr, 7004)
+	client = listenUDP(t, onFront.ns, clientAddr.String())
+	must(t, sendUDP(client, server, clientAddr, netip.AddrPortFrom(back.addr, 5003)))
+	if err := sendUDP(server, client, netip.AddrPortFrom(front.addr, 5003), clientAddr); err != nil {
+		t.Errorf("direct reply from a published port: %v", err)
+	}
+	h.in(onFront.ns).run("sh", "-c", "echo 63 >/proc/sys/net/ipv4/ip_default_ttl") // so that only the port differs from a hairpin request
+	unpublished := netip.AddrPortFrom(back.addr, 5004)
+	if err := exchangeUDP(client, listenUDP(t, back.ns, unpublished.String()), clientAddr, unpublished); err != nil {
+		t.Errorf("direct request to an unpublished port: %v", err)
+	}
+
 	inside.run("ip", "link", "del", "eth1")
 	await(t, func() error {
 		return inside.fails(1, "", "sh", "-c", "(ip rule; nft list tables) | grep -e fwmark -e meshkv")
 	})
+}
+
+// The daemon warns once if nft rejects the hairpin table, and the host stays healthy.
+func TestHairpinTableIsOptional(t *testing.T) {
+	h, back, _ := newTwoLegged(t)
+	h.run("iptables", "-t", "nat", "-A", "PREROUTING", "-d", h.addr.String(), "-p", "udp", "--dport", "6000", "-j", "DNAT", "--to", back.addr.String()+":5000")
+	const oldNft = `#!/bin/sh
+[ "$1" = --check ] || PATH=${PATH#*:} exec nft "$@"
+echo check >>/run/old/calls; echo too old >&2; exit 1`
+	h.run("sh", "-ec", `mkdir /run/old; echo "$0" >/run/old/nft; chmod +x /run/old/nft`, oldNft)
+	h.daemon = h.start("net", "sh", "-c", `PATH=/run/old:$PATH exec meshkv net run --runtime "$0"`, h.runtime)
+	h.in(back.ns).awaitOutput("sport 5000", "ip", "rule")
+	createNetwork("another", h) // causes another pass over the containers
+	awaitHealthy(t, h)
+	log, err := os.ReadFile(filepath.Join(h.disk, "net.log"))
+	must(t, err)
+	if calls := h.run("cat", "/run/old/calls"); calls != "check" || strings.Count(string(log), "too old") != 1 {
+		t.Errorf("got the calls %q, want one check and one warning; log:\n%s", calls, log)
+	}
 }
 
 // The port is published on an internal network, and sends its first packet before the daemon runs.
@@ -132,19 +191,21 @@ func TestPublishedUDPPortSendsFirst(t *testing.T) {
 
 // exchangeUDP sends a request and a reply, and checks the address at which each side sees the other.
 func exchangeUDP(client, server net.PacketConn, clientAddr, serverAddr netip.AddrPort) error {
-	send := func(from, to net.PacketConn, source, destination netip.AddrPort) error {
-		_, err := from.WriteTo([]byte("x"), net.UDPAddrFromAddrPort(destination))
-		if err = errors.Join(err, to.SetReadDeadline(time.Now().Add(time.Second))); err != nil {
-			return err
-		}
-		_, got, err := to.ReadFrom(make([]byte, 1))
-		if err == nil && got.String() != source.String() {
-			err = fmt.Errorf("got a packet from %v, want %v", got, source)
-		}
+	if err := sendUDP(client, server, clientAddr, serverAddr); err != nil {
 		return err
 	}
-	if err := send(client, server, clientAddr, serverAddr); err != nil {
+	return sendUDP(server, client, serverAddr, clientAddr)
+}
+
+// sendUDP sends one packet to destination, and checks that it arrives from source.
+func sendUDP(from, to net.PacketConn, source, destination netip.AddrPort) error {
+	_, err := from.WriteTo([]byte("x"), net.UDPAddrFromAddrPort(destination))
+	if err = errors.Join(err, to.SetReadDeadline(time.Now().Add(time.Second))); err != nil {
 		return err
 	}
-	return send(server, client, serverAddr, clientAddr)
+	_, got, err := to.ReadFrom(make([]byte, 1))
+	if err == nil && got.String() != source.String() {
+		err = fmt.Errorf("got a packet from %v, want %v", got, source)
+	}
+	return err
 }

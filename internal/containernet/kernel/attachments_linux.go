@@ -74,6 +74,7 @@ func (linux) Attachments(h containernet.Host) (attached []containernet.Attachmen
 					for _, l := range legs {
 						attached = append(attached, containernet.Attachment{
 							Addr: l.addr, Netns: path, Misrouted: len(l.missing) > 0, WrongExit: len(exits.repairs) > 0, Others: exits.others,
+							HairpinErr: exits.hairpinErr,
 						})
 					}
 					complete = complete && len(legs) >= missing[id]

@@ -37,6 +37,7 @@ func (e exit) carries(r netlink.Route) bool { return e.gateway == addrOf(r.Gw) }
 // An exitPlan corrects how the packets of a container leave for the outside.
 type exitPlan struct {
 	others       []netip.Addr   // as in containernet.Attachment
+	hairpinErr   error          // as in containernet.Attachment
 	movesDefault bool           // the container needs another plan after this one
 	repairs      []func() error // to call in the container's namespace
 }

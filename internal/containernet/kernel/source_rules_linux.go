@@ -36,7 +36,7 @@ type sourceRule struct {
 	table int
 
 	outbound bool // it matches only packets with outboundMark
-	neighbor bool // it matches only packets with neighborMark
+	hairpin  bool // it matches only packets with hairpinMark
 	unmarked bool // it matches only packets without any mark
 }
 
@@ -54,8 +54,8 @@ func (r sourceRule) netlink() *netlink.Rule {
 	if r.outbound {
 		n.Priority, n.Mark = specificPriority, outboundMark
 	}
-	if r.neighbor {
-		n.Mark = neighborMark
+	if r.hairpin {
+		n.Mark = hairpinMark
 	}
 	if r.unmarked {
 		n.Mask = new(uint32(math.MaxUint32))
@@ -86,7 +86,7 @@ func listSourceRules() (own []sourceRule, supported bool, err error) {
 		case r.Priority == specificPriority:
 			own = append(own, specificRule)
 		case r.Src != nil && (r.Priority == destinationPriority && r.Dst != nil || r.Priority == sourcePriority && r.Sport != nil):
-			found := sourceRule{from: addrOf(r.Src.IP), table: r.Table, neighbor: r.Mark == neighborMark, unmarked: r.Mask != nil && r.Mark == 0}
+			found := sourceRule{from: addrOf(r.Src.IP), table: r.Table, hairpin: r.Mark == hairpinMark, unmarked: r.Mask != nil && r.Mark == 0}
 			if r.Dst != nil {
 				found.to = vxlan.Prefix(r.Dst)
 			}
@@ -117,7 +117,7 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 		for _, other := range exits {
 			if other != e { // a direct reply would bypass the host's address translation
 				replies := replyRules(e, other.subnet, published, have)
-				want = slices.Concat(want, replies, neighborRules(e, other, replies))
+				want = slices.Concat(want, replies, hairpinRules(e, other, replies))
 			}
 		}
 		if e.carries(defaultsIn(unix.RT_TABLE_MAIN, routes)[0]) {
@@ -139,27 +139,27 @@ func (p *exitPlan) routeBySource(exits []exit, published publishedPorts, routes 
 	if len(want) > 0 {
 		want = slices.Insert(want, 0, specificRule)
 	}
-	have, haveOutbound, haveNeighbors := splitRules(have)
-	want, wantOutbound, wantNeighbors := splitRules(want)
+	have, haveOutbound, haveHairpin := splitRules(have)
+	want, wantOutbound, wantHairpin := splitRules(want)
 	p.replaceRules(have, want)
 	p.replaceOutbound(haveOutbound, wantOutbound, published) // these two come last, because they need more kernel modules
-	p.replaceNeighbors(haveNeighbors, wantNeighbors)
+	p.replaceHairpin(haveHairpin, wantHairpin)
 	return nil
 }
 
 // splitRules separates the rules that depend on firewall rules in the container from the plain ones.
-func splitRules(rules []sourceRule) (plain, outbound, neighbors []sourceRule) {
+func splitRules(rules []sourceRule) (plain, outbound, hairpin []sourceRule) {
 	for _, r := range rules {
 		switch {
 		case r.outbound:
 			outbound = append(outbound, r)
-		case r.neighbor:
-			neighbors = append(neighbors, r)
+		case r.hairpin:
+			hairpin = append(hairpin, r)
 		default:
 			plain = append(plain, r)
 		}
 	}
-	return plain, outbound, neighbors
+	return plain, outbound, hairpin
 }
 
 func (p *exitPlan) replaceRules(have, want []sourceRule) {
@@ -180,7 +180,7 @@ func replyRules(e exit, clients netip.Prefix, published publishedPorts, current 
 	ports, known := published[e.addr]
 	if !known {
 		return slices.DeleteFunc(slices.Clone(current), func(r sourceRule) bool {
-			return r.from != e.addr || r.to != clients || r.table != e.table() || r.ports == portRange{}
+			return r.from != e.addr || r.to != clients || r.table != e.table() || r.hairpin || r.ports == portRange{}
 		})
 	}
 	for _, r := range portRanges(ports) {
