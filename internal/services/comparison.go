@@ -36,6 +36,8 @@ type comparison struct {
 	obstacles  []string // each describes a change of the address, tags or health, and its fix
 	trials     []trial  // may find more obstacles
 	incomplete bool     // a check has no trial, as when its result in Consul is critical or outdated
+
+	scripts sync.WaitGroup // of the trials; a script that cannot be killed outlasts its trial
 }
 
 // compare returns nil if the declaration of h in ds would replace nothing that is bridged. If replaced is set, it
@@ -92,7 +94,7 @@ func runTrials(ctx context.Context, dial dialFunc, comparisons ...*comparison) {
 	for _, c := range comparisons {
 		for _, t := range c.trials {
 			running.Go(func() {
-				if cause := t.run(ctx, dial); cause != "" {
+				if cause := t.run(ctx, dial, &c.scripts); cause != "" {
 					mu.Lock()
 					defer mu.Unlock()
 					c.obstacles = append(c.obstacles, cause)
@@ -117,8 +119,8 @@ func implicitChanges(bridged, declared *client.Service, nodeAddress string) (cau
 	return causes
 }
 
-// run returns why the check is an obstacle, or "".
-func (t trial) run(ctx context.Context, dial dialFunc) string {
+// run returns why the check is an obstacle, or "". It adds the check's script, if any, to scripts.
+func (t trial) run(ctx context.Context, dial dialFunc, scripts *sync.WaitGroup) string {
 	type result struct {
 		status client.CheckStatus
 		output string
@@ -128,7 +130,7 @@ func (t trial) run(ctx context.Context, dial dialFunc) string {
 	if t.script == nil {
 		report(probe(ctx, dial, &t.def))
 	} else {
-		go runScript(ctx, t.script, t.def.Timeout, report)
+		scripts.Go(func() { runScript(ctx, t.script, t.def.Timeout, report) })
 	}
 	var got result
 	select {

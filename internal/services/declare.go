@@ -128,8 +128,11 @@ func (c *Catalog) declare(ds *Declarations, changesOnly bool, valid func() bool)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(plan)) {
-		if err := r.commit(id, plan[id]); err != nil {
-			return true, err
+		// A bridged instance outlasts the removal of a declaration that a client has already deregistered.
+		if e := r.entries[id]; plan[id] != nil || e == nil || e.bridged == nil {
+			if err := r.commit(id, plan[id]); err != nil {
+				return true, err
+			}
 		}
 		if r.declared[id] = ds.byID[id]; ds.byID[id] == nil {
 			delete(r.declared, id)

@@ -78,6 +78,7 @@ type Handovers struct {
 	files   *Declarations // from the start, or from the last successful reload
 	status  map[handover]handoverStatus
 	inTrial map[handover]bool
+	drained map[handover]bool // the bridged instance was in maintenance when it was last seen
 
 	saved       string    // the contents of handoversFile, or "" if they are unknown
 	dirty       bool      // status may differ from saved
@@ -88,7 +89,8 @@ type Handovers struct {
 // without a bridge or a data directory, it declares all of ds without a comparison. The caller must call
 // [Handovers.Advance] after the bridge's first attempt to read Consul, and then [Handovers.Run].
 func (b Bridge) StartHandovers(ds *Declarations) (*Handovers, error) {
-	hs := &Handovers{c: b.c, started: time.Now(), files: ds, status: make(map[handover]handoverStatus), inTrial: make(map[handover]bool)}
+	hs := &Handovers{c: b.c, started: time.Now(), files: ds, status: make(map[handover]handoverStatus),
+		inTrial: make(map[handover]bool), drained: make(map[handover]bool)}
 	previous, err := hs.load()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		b.c.registry.log.Warn("failed to read which service files have moved from Consul, so this node uses all of them; run 'meshkv compare-consul'", "err", err)
@@ -209,17 +211,18 @@ func (hs *Handovers) advance() map[handover]*comparison {
 		}
 		r.mu.Lock()
 		c, current, confirmed := hs.compare(s), r.bridgeCurrent, r.bridgeReads >= 2
+		hs.preserveDrain(s)
 		r.mu.Unlock()
-		lacking := c == nil && current && confirmed // a single read may fall into a "consul reload", which empties the lists
+		missing := c == nil && current && confirmed // a single read may fall into a "consul reload", which empties the lists
 		switch {
-		case time.Now().Before(s.retryAt) && !(lacking && s.rejected()):
-		case lacking:
+		case time.Now().Before(s.retryAt) && !(missing && s.rejected()):
+		case missing:
 			decisions = append(decisions, decision{s, h.in(handoverDone), nil})
 		case c == nil || !current:
 			if s.State == handoverWaiting && !s.rejected() {
 				decisions = append(decisions, decision{s, h.in(handoverProvisional), nil})
 			}
-		case hs.inTrial[h]:
+		case hs.inTrial[h], hs.superseded(s):
 		case len(c.obstacles) > 0, len(c.trials) == 0 && !c.incomplete:
 			decisions = append(decisions, decision{s, hs.files.outcome(h, c), c})
 		case !c.incomplete: // after a boot, Consul's checks are critical until the application runs
@@ -232,6 +235,27 @@ func (hs *Handovers) advance() map[handover]*comparison {
 	}
 	hs.report()
 	return needTrials
+}
+
+// superseded reports whether a reload has rejected a newer definition than the one in hs.files. The caller holds hs.mu.
+func (hs *Handovers) superseded(s handoverStatus) bool {
+	return s.rejected() && s.Digest != hs.files.digest(s.handover)
+}
+
+// preserveDrain makes a waiting service start in maintenance if Consul drops its instance during
+// maintenance. The caller holds hs.mu and the registry's mu.
+func (hs *Handovers) preserveDrain(s handoverStatus) {
+	if s.Service == "" || s.State != handoverWaiting {
+		return
+	}
+	r := hs.c.registry
+	switch e := r.entries[s.Service]; {
+	case e != nil:
+		hs.drained[s.handover] = e.bridged != nil &&
+			slices.ContainsFunc(e.bridged.Checks, func(c client.CheckResult) bool { return c.Type == client.CheckTypeMaintenance })
+	case hs.drained[s.handover]:
+		r.marks[hs.files.byID[s.Service].mark()] = true // see withAdditions
+	}
 }
 
 // compare compares the declaration of s in hs.files with Consul's. The caller holds hs.mu and the registry's mu.
@@ -249,8 +273,13 @@ func (hs *Handovers) try(ctx context.Context, files *Declarations, h handover, c
 	runTrials(ctx, hs.c.registry.dial, c)
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
-	delete(hs.inTrial, h)
-	if ctx.Err() == nil && hs.files == files && hs.status[h].State != handoverDone {
+	go func() { // a script that cannot be killed must delay the next trial, but not the node's shutdown
+		c.scripts.Wait()
+		hs.mu.Lock()
+		defer hs.mu.Unlock()
+		delete(hs.inTrial, h)
+	}()
+	if ctx.Err() == nil && hs.files == files && hs.status[h].State != handoverDone && !hs.superseded(hs.status[h]) {
 		hs.apply(decision{hs.status[h], files.outcome(h, c), c})
 	}
 }

@@ -509,3 +509,58 @@ func TestReloadDoesNotSkipProvisionalComparison(t *testing.T) {
 		h.expectProblem("would change from passing to critical")
 	})
 }
+
+func TestServiceThatConsulDropsStaysDrained(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		h.writeFile(webWithoutAddress)
+		h.restart()
+		h.consul.SetMaintenance("web-1", true)
+		h.expectAnswers("critical", true)
+		h.consul.Deregister("web-1")
+		h.expectAnswers("critical", false)
+		h.restart()
+		h.expectAnswers("critical", false)
+		h.must(h.catalog().SetMaintenance(t.Context(), "web-1", false, ""))
+		h.expectAnswers("passing", false)
+	})
+}
+
+func TestRetryKeepsRejectionOfEditedFile(t *testing.T) {
+	for _, retry := range []string{"fails", "succeeds"} {
+		t.Run(retry, func(t *testing.T) {
+			runMoving(t, func(t *testing.T, h movingHost) {
+				h.writeFile(movedWeb)
+				h.restart()
+				h.expectAnswers("passing", true)
+				h.writeFile(webWithoutAddress)
+				if h.reload() == nil {
+					t.Fatal("the reload has accepted a change of the address")
+				}
+				if retry == "succeeds" {
+					defer h.serveApp(0)()
+				}
+				nodetest.Settle(time.Minute)
+				if retry == "succeeds" {
+					h.restart()
+					h.expectAnswers("10.9.0.1[]passing", true)
+				}
+				h.expectProblem("set its address")
+			})
+		})
+	}
+}
+
+func TestRejectionOfDeregisteredServiceKeepsBridgedInstance(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		stopApp := h.serveApp(time.Hour)
+		h.reboot(movedWeb)
+		h.must(h.catalog().Deregister(t.Context(), "web-1"))
+		h.startConsul() // starts the trial
+		h.expectAnswers("passing", true)
+		time.Sleep(300 * time.Millisecond)
+		stopApp() // fails the trial
+		nodetest.Settle(100 * time.Millisecond)
+		h.answers()
+		h.expectAnswers("passing", true)
+	})
+}
