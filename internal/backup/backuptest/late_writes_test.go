@@ -175,7 +175,12 @@ func numberedFields(n int, value string) (changes []client.Change) {
 func TestLateWritesSpareEndOfLargeKey(t *testing.T) {
 	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
 		expiring := append(numberedFields(client.MaxUpdateChanges+10, "old"), client.Change{Verb: client.VerbExpire, TTL: 24 * time.Hour})
+		leased := slices.Clone(expiring)
+		for i := range leased {
+			leased[i].TTL = 24 * time.Hour
+		}
 		cases := []lateCase{
+			{key: "leased", initial: leased, late: numberedFields(1, "late"), racing: []client.Change{{Verb: client.VerbPersist}}},
 			{key: "new", late: expiring, racing: numberedFields(2, "client")[1:]},
 			{
 				key: "persisted", initial: expiring, late: append(numberedFields(1, "late"), client.Change{Verb: client.VerbPersist}),
@@ -187,6 +192,9 @@ func TestLateWritesSpareEndOfLargeKey(t *testing.T) {
 				updateKey(t, m, c.key, c.racing)
 			}
 		})
+		if strings.Contains(merged["leased"], client.VerbExpire.String()) {
+			t.Error("the deadline that the client has removed is back")
+		}
 		if !strings.Contains(merged["new"], "client") || !strings.Contains(messages, `skipped "new"`) {
 			t.Errorf("the client's field is lost, or its key is not listed:\n%s", messages)
 		}

@@ -216,10 +216,16 @@ func splitNested(kind client.Type, have, want []element) (others, nested []eleme
 	return others, nested
 }
 
-// sharesLastingElement reports whether k and other are of one type, and k has an element without a TTL at a path that other has too.
+// lastingTTL is much longer than the repair of one key takes.
+const lastingTTL = time.Hour
+
+// sharesLastingElement reports whether k and other are of one type, and k has an element that outlasts
+// lastingTTL at a path that other has too.
 func (k *KeyState) sharesLastingElement(other *KeyState) bool {
-	others := other.elements()
-	return k.Kind == other.Kind && slices.ContainsFunc(k.elements(), func(e element) bool { return e.expiresMs == 0 && contains(others, e) })
+	others, untilMs := other.elements(), time.Now().Add(lastingTTL).UnixMilli()
+	return k.Kind == other.Kind && slices.ContainsFunc(k.elements(), func(e element) bool {
+		return (e.expiresMs == 0 || e.expiresMs > untilMs) && contains(others, e)
+	})
 }
 
 func sameElement(a, b element) bool {
