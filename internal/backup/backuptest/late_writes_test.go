@@ -204,6 +204,21 @@ func TestLateWritesSpareEndOfLargeKey(t *testing.T) {
 	})
 }
 
+func TestLateWritesSpareDeadlineIfFieldExpiresMeanwhile(t *testing.T) {
+	nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
+		initial := append(numberedFields(client.MaxUpdateChanges+10, "old"), client.Change{Verb: client.VerbExpire, TTL: 24 * time.Hour})
+		initial[0].TTL = shortTTL
+		c := lateCase{key: "map", initial: initial, late: []client.Change{{Verb: client.VerbExpire, TTL: 48 * time.Hour}}}
+		_, merged, _ := mergeLateCases(t, cluster, []lateCase{c}, func(m *nodetest.Machine) {
+			updateKey(t, m, c.key, []client.Change{{Verb: client.VerbPersist}})
+			time.Sleep(shortTTL)
+		})
+		if strings.Contains(merged[c.key], client.VerbExpire.String()) {
+			t.Error("the deadline that the client has removed is back")
+		}
+	})
+}
+
 // A map is empty once its last field has expired, and then has no deadline.
 func TestLateWritesKeepDeadlineIfFieldExpiresMeanwhile(t *testing.T) {
 	shortLived := []client.Change{

@@ -2,7 +2,9 @@ package bulk
 
 import (
 	"bytes"
+	"cmp"
 	"iter"
+	"math"
 	"slices"
 	"sort"
 	"strings"
@@ -168,8 +170,7 @@ func steps(have, want *KeyState) iter.Seq2[*KeyState, *KeyState] {
 // stepsByPath is like steps for two sets or two maps.
 func stepsByPath(have, want *KeyState, yield func(have, want *KeyState) bool) {
 	h, w := have.elements(), want.elements()
-	kept := slices.IndexFunc(w, func(e element) bool { return contains(h, e) })
-	sample := w[max(kept, 0):][:1]
+	sample := []element{slices.MaxFunc(w, compareLifetimes)} // it must outlast the steps if any element does
 	mayBeEmptied := !have.sharesLastingElement(want) && !slices.EqualFunc(h, w, sameElement)
 	// Remove the nested fields first, because a put of their parent would also remove fields that a later step expects.
 	h, nested := splitNested(have.Kind, h, w)
@@ -226,6 +227,10 @@ func (k *KeyState) sharesLastingElement(other *KeyState) bool {
 	return k.Kind == other.Kind && slices.ContainsFunc(k.elements(), func(e element) bool {
 		return (e.expiresMs == 0 || e.expiresMs > untilMs) && contains(others, e)
 	})
+}
+
+func compareLifetimes(a, b element) int {
+	return cmp.Compare(cmp.Or(a.expiresMs, math.MaxInt64), cmp.Or(b.expiresMs, math.MaxInt64))
 }
 
 func sameElement(a, b element) bool {
