@@ -130,7 +130,8 @@ func (b Bridge) ForgetHandovers() {
 
 // Reload is like [Catalog.Declare], but first compares ds with the bridged instances and checks that it would
 // replace, and runs its checks once. If it finds an obstacle, it declares nothing, and records the rejection.
-// A provisional declaration stays provisional unless Reload can compare it completely.
+// A provisional declaration stays provisional unless Reload can compare it completely. While Consul is
+// unreadable, an unchanged definition stays rejected, and a new one becomes provisional.
 func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool, err error) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -138,8 +139,14 @@ func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool
 	defer hs.save()
 	r, comparisons := hs.c.registry, make(map[handover]*comparison)
 	r.mu.Lock()
+	current, stale := r.bridgeCurrent, false
 	for _, h := range ds.handovers() {
-		if c := r.compare(ds, h, hs.status[h].State == handoverProvisional); c != nil {
+		s := hs.status[h]
+		c := r.compare(ds, h, s.State == handoverProvisional)
+		if !current && s.rejected() && s.Digest == ds.digest(h) {
+			c, stale = &comparison{obstacles: s.Causes}, true
+		}
+		if c != nil {
 			comparisons[h] = c
 		}
 	}
@@ -156,7 +163,11 @@ func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool
 		}
 	}
 	if len(obstacles) > 0 {
-		return false, errors.New("the move from Consul would change an instance's address, tags or health: " + joinCauses(obstacles))
+		text := "the move from Consul would change an instance's address, tags or health: " + joinCauses(obstacles)
+		if stale {
+			text += ". To compare an unchanged file again, start Consul; if Consul is gone, restart the agent without consul-bridge"
+		}
+		return false, errors.New(text)
 	}
 	if changed, err = hs.c.Declare(ds); err != nil {
 		return changed, err
@@ -164,9 +175,12 @@ func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool
 	before := hs.status
 	hs.files, hs.status = ds, make(map[handover]handoverStatus)
 	for _, h := range ds.handovers() {
-		if c := comparisons[h]; before[h].State == handoverProvisional && (c == nil || c.incomplete) {
+		switch c, was := comparisons[h], before[h].State; {
+		case was == handoverProvisional && (c == nil || c.incomplete):
 			hs.set(before[h])
-		} else {
+		case was != handoverDone && !current:
+			hs.set(h.in(handoverProvisional))
+		default:
 			hs.set(h.in(handoverDone))
 		}
 	}

@@ -564,3 +564,32 @@ func TestRejectionOfDeregisteredServiceKeepsBridgedInstance(t *testing.T) {
 		h.expectAnswers("passing", true)
 	})
 }
+
+func TestReloadWithoutConsulKeepsRejection(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		defer h.serveApp(0)()
+		h.writeFile(webWithoutAddress)
+		if h.reload() == nil {
+			t.Fatal("the reload has accepted a change of the address")
+		}
+		h.rebootWithoutConsul()
+		if err := h.reload(); err == nil || !strings.Contains(err.Error(), "start Consul") {
+			t.Fatalf("the reload without Consul: got %v, want the earlier rejection", err)
+		}
+		h.writeFile(movedWeb)
+		h.must(h.reload())
+	})
+}
+
+func TestReloadWithoutConsulIsComparedLater(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		defer h.serveApp(0)()
+		h.rebootWithoutConsul()
+		h.writeFile(webWithoutAddress)
+		h.must(h.reload())
+		h.startConsul()
+		nodetest.Settle(time.Minute)
+		h.expectAnswers("10.9.0.1[]passing", true)
+		h.expectProblem("set its address")
+	})
+}
