@@ -142,34 +142,22 @@ func (r *removedRestore) mergeLateWrites(ctx context.Context, t *bulk.Target, ba
 	skips := t.SkipList(true) // a later dry run would find these writes merged
 	defer skips.Close()
 	m := bulk.Merger{Target: t, Exact: true, Override: t.HasSettings(), DryRun: r.opts.DryRun}
-	var isLate, changed, revised bool // of the current key
-	m.Revise = func(have, want *bulk.KeyState) {
+	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
 		key := max(have.Key, want.Key)
 		for more && lateErr == nil && late.Key < key {
 			late, lateErr, more = next()
 		}
-		isLate = lateErr == nil && late.Key == key
-		changed = isLate && have.Differs(&late, time.Now())
-		revised = changed && r.opts.Wins == "" && have.CanTakeAdditions(&late, want)
-		if !revised {
-			return
-		}
-		merged, complete := have.WithAdditions(&late, want)
-		if !complete {
-			skips.Add(key, undo.Reason("it has changed since the removal, so it gets only the late writes that add or overwrite an unchanged element; to compare, run "+
-				restoreCommand(r.removed, " --as NAME")))
-		}
-		*want = merged
-	}
-	m.Skip = func(have, want bulk.KeyState, changes []client.Change) bool {
-		switch {
-		case !isLate, len(changes) == 0 && !accumulates(want.Kind):
-			return true
-		case changed && !revised:
-			skips.Add(late.Key, r.changedReason(&late, &want))
+		if lateErr != nil || late.Key != key {
 			return true
 		}
-		return false
+		if len(changes) == 0 && !accumulates(want.Kind) {
+			return true
+		}
+		changed := have.Differs(&late, time.Now())
+		if changed {
+			skips.Add(key, r.changedReason(&late, &want))
+		}
+		return changed
 	}
 	m.IfChanged = func(want *bulk.KeyState) undo.Reason { return r.changedReason(&late, want) }
 	err := errors.Join(m.Run(ctx, have, merged, r.part.Count.Keys), lateErr)

@@ -17,7 +17,6 @@ import (
 type lateCase struct {
 	key           string
 	initial, late []client.Change
-	since         []client.Change // of a client, before the merge
 	racing        []client.Change // of a client, after the restore has listed the keys
 	disjoint      bool            // the racing changes leave room for the late ones
 }
@@ -123,9 +122,6 @@ func mergeLateCases(t *testing.T, cluster *nodetest.Cluster, cases []lateCase, r
 		}
 	}
 	restore(backup.RemovedOptions{}, noHook)
-	for _, c := range cases {
-		updateKey(t, remover, c.key, c.since)
-	}
 	cluster.Net.Heal()
 	nodetest.Settle(time.Minute)
 	restore(backup.RemovedOptions{LateWrites: true}, beforeFirstWrite(func() { race(remover) }))
@@ -165,54 +161,6 @@ func TestLateWritesSpareKeysThatChangeMeanwhile(t *testing.T) {
 			t.Errorf("the client's field is lost: %s", got)
 		}
 	})
-}
-
-func TestLateWritesAddToChangedSetOrMap(t *testing.T) {
-	fields := func(value string, paths ...string) (changes []client.Change) {
-		for _, path := range paths {
-			changes = append(changes, client.Change{Verb: client.VerbMapPut, Path: strings.Split(path, "."), Value: []byte(value)})
-		}
-		return changes
-	}
-	element := func(verb client.Verb, name string) []client.Change {
-		return []client.Change{{Verb: verb, Path: []string{name}}}
-	}
-	a, b, c := element(client.VerbSetAdd, "a"), element(client.VerbSetAdd, "b"), element(client.VerbSetAdd, "c")
-	expire := []client.Change{{Verb: client.VerbExpire, TTL: 24 * time.Hour}}
-	large := numberedFields(client.MaxUpdateChanges+10, "old")
-	for _, test := range []struct {
-		lateCase
-		want   []client.Change
-		listed bool
-	}{
-		{lateCase{key: "added", initial: a, late: b, since: slices.Concat(c, expire)}, slices.Concat(a, b, c, expire), false},
-		{lateCase{key: "new", late: a, since: b}, slices.Concat(a, b), false},
-		{lateCase{key: "removed", initial: a, late: slices.Concat(b, element(client.VerbSetRemove, "a")), since: c}, slices.Concat(a, b, c), true},
-		{lateCase{key: "deadline", initial: a, late: expire, since: b}, slices.Concat(a, b), true},
-		{lateCase{key: "deleted", initial: a, late: b, since: []client.Change{{Verb: client.VerbDelete}}}, nil, true},
-		{
-			lateCase{key: "overwritten", initial: fields("old", "f", "g"), late: fields("late", "f", "g"), since: fields("client", "g")},
-			slices.Concat(fields("late", "f"), fields("client", "g")), true,
-		},
-		{
-			lateCase{key: "nested", initial: fields("old", "x"), late: fields("late", "f", "g.h"), since: fields("client", "f.h", "g")},
-			slices.Concat(fields("old", "x"), fields("client", "f.h", "g")), true,
-		},
-		{
-			lateCase{key: "large", initial: large, late: fields("late", "00001", "f"), since: fields("client", "g")},
-			slices.Concat(large, fields("late", "00001", "f"), fields("client", "g")), false,
-		},
-	} {
-		t.Run(test.key, func(t *testing.T) {
-			nodetest.Run(t, func(t *testing.T, cluster *nodetest.Cluster) {
-				cases := []lateCase{test.lateCase, {key: "want", since: test.want}}
-				_, merged, messages := mergeLateCases(t, cluster, cases, func(*nodetest.Machine) {})
-				if got, want := merged[test.key], merged["want"]; got != want || strings.Contains(messages, "skipped") != test.listed {
-					t.Errorf("got %.200q, want %.200q and listed=%t; messages:\n%s", got, want, test.listed, messages)
-				}
-			})
-		})
-	}
 }
 
 // numberedFields returns the changes that put n fields of a map.

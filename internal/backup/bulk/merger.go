@@ -32,8 +32,6 @@ type Merger struct {
 	// the node may accept writes faster than it replicates them, and the others need a slower full copy.
 	AwaitReplicas bool
 
-	// Revise, if not nil, is called first for each key, and may change its wanted state.
-	Revise func(have, want *KeyState)
 	// Skip, if not nil, is called for each key with the changes that would turn have into want.
 	// If it returns true, the key is left alone.
 	Skip func(have, want KeyState, changes []client.Change) bool
@@ -96,9 +94,6 @@ func Compare(have, want iter.Seq2[KeyState, error], fn func(have, want KeyState,
 // source (want), and queues or counts it.
 func (m *Merger) mergeKey(have, want *KeyState, now time.Time) error {
 	m.Expired += want.expired
-	if m.Revise != nil {
-		m.Revise(have, want)
-	}
 	if m.nodeDecides(have, want) {
 		have = new(KeyState)
 	}
