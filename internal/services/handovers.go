@@ -143,7 +143,11 @@ func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool
 	for _, h := range ds.handovers() {
 		s := hs.status[h]
 		c := r.compare(ds, h, s.State == handoverProvisional)
-		if !current && s.rejected() && s.Digest == ds.digest(h) {
+		switch {
+		case current:
+		case s.State == handoverProvisional: // Consul may be gone, and its last instance outdated
+			c = nil
+		case s.rejected() && s.Digest == ds.digest(h):
 			c, stale = &comparison{obstacles: s.Causes}, true
 		}
 		if c != nil {

@@ -593,3 +593,15 @@ func TestReloadWithoutConsulIsComparedLater(t *testing.T) {
 		h.expectProblem("set its address")
 	})
 }
+
+func TestFileThatMovedWithoutConsulCanBeEdited(t *testing.T) {
+	runMoving(t, func(t *testing.T, h movingHost) {
+		defer h.serveApp(0)()
+		h.consul.SetACL(fakeconsul.DenyAll)
+		nodetest.Settle(time.Minute)
+		h.writeFile(movedWeb)
+		h.must(h.reload())
+		h.writeFile(webWithoutAddress)
+		h.must(h.reload())
+	})
+}
