@@ -75,6 +75,7 @@ var fixedPlans = map[string]string{
 	"an undo across an empty move":         "open servers=1 agents=1 workloads=consul-prefix move-prefix backup mistake/consul-prefix move-prefix undo/consul-prefix",
 	"a rollback across a move":             "open servers=1 agents=1 workloads=consul-prefix move-prefix backup mistake/consul-prefix move-prefix rollback/consul-prefix",
 	"an import after a move back":          "open servers=1 agents=1 workloads=consul-prefix backup move-prefix import/consul-prefix+exact",
+	"an import of an empty prefix":         "open servers=1 agents=0 workloads=consul-prefix,etcd-keys remove/consul-prefix mistake/consul-prefix backup fault/full-disk import/consul-prefix+exact",
 	"the flags of a moved Consul prefix":   "open servers=1 agents=1 workloads=consul-prefix undo/consul-prefix+overwrite",
 	"a Consul prefix after a removal":      "open servers=1 agents=1 workloads=consul-keys,consul-prefix remove/consul-keys+busy",
 	"a Consul prefix in a new cluster":     "open servers=1 agents=1 workloads=consul-prefix restore",

@@ -78,7 +78,7 @@ func (r *Route) noteUnselected(ctx context.Context, m describe.Mount) {
 // export was written. Version 0.5 omits such a prefix without naming it.
 func (r *Route) omitUnnamed(ctx context.Context) error {
 	t := r.target
-	if t.Strong == nil || r.saved.PrunedAt.IsZero() || len(r.saved.Consul) > 0 {
+	if t.Strong == nil || r.saved.PrunedAt.IsZero() || r.saved.Consul != nil {
 		return nil
 	}
 	mounts, err := describe.MaybeMoved(ctx, t, r.saved.PrunedAt)
@@ -96,7 +96,8 @@ func (r *Route) omitUnnamed(ctx context.Context) error {
 		}
 		if absent {
 			r.omitted = append(r.omitted, m.Prefix)
-			t.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and they may have been in the eventual keyspace %s; load an export of it with 'meshkv import %s FILE'",
+			t.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and is too old to say whether the eventual keyspace %s served them; "+
+				"if it did, load an export of it from that time with 'meshkv import %s FILE', and otherwise delete them with 'meshkv del --prefix %[4]s'",
 				m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))
 		}
 	}

@@ -31,8 +31,9 @@ type Description struct {
 	History string `json:"history,omitempty"`
 
 	// Consul lists the prefixes that have moved out of a strong keyspace, or the one that an
-	// eventual keyspace serves.
-	Consul []Mount `json:"consul,omitempty"`
+	// eventual keyspace serves. In the export of a whole strong keyspace, it is nil only if
+	// version 0.5 or earlier has written the file.
+	Consul []Mount `json:"consul,omitzero"`
 }
 
 // OfRemoved returns the part of a description that the record of a removal holds.

@@ -265,6 +265,23 @@ func TestPruneKeepsPrefixThatOldExportOmits(t *testing.T) {
 	}
 }
 
+// An export says that no prefix had moved, so the import needs no history.
+func TestPruneEmptiesPrefixThatHadMovedBack(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=stale:1 other=1:0")
+		b.move(true)
+		b.move(false)
+		b.write("app/a")
+		export := writeFile(t, b.run("export consul").stdout)
+		b.write("app/b=2:0")
+		b.now()
+		b.run("keyspace set consul --history 0")
+		b.run("import consul --prune "+export).expect(t, codeOK, "1 deleted")
+		b.want("other=1:0")
+	})
+}
+
 func TestRestoreWarnsOfThawedCopy(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		b, backup := newConsulBed(t, bed, "host-1"), filepath.Join(t.TempDir(), "backup")

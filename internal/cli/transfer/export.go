@@ -147,7 +147,7 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 		return fmt.Errorf("export: %w", err)
 	}
 	if c.Strong != nil {
-		head.Consul = describe.Moved(name, fences)
+		head.Consul = append([]describe.Mount{}, describe.Moved(name, fences)...) // nil would mean that the prefixes are unknown
 	}
 	if c.Prefix != "" {
 		if keys, err = cutPrefix(ctx, c, &head, keys, past); err != nil {
