@@ -219,9 +219,23 @@ func (e *engine) Create(ctx context.Context, h containernet.Host, s containernet
 		options["com.docker.network.bridge.gateway_mode_ipv4"] = "nat-unprotected"
 	}
 	if err := e.call(ctx, "POST", path, body, nil); err != nil {
-		return fmt.Errorf("create network %s: %w", s.Name, explainMissingChain(err))
+		return fmt.Errorf("create network %s: %w", s.Name, e.explainIDPrefix(ctx, s.Name, explainMissingChain(err)))
 	}
 	return nil
+}
+
+// explainIDPrefix explains why podman has refused a name such as "db", if that is the start of another network's ID.
+func (e *engine) explainIDPrefix(ctx context.Context, name string, refusal error) error {
+	var all []network
+	if e.spec.Kind != containernet.Podman || e.call(ctx, "GET", "/networks", nil, &all) != nil {
+		return refusal
+	}
+	for _, n := range all {
+		if n.Name != name && strings.HasPrefix(n.ID, name) {
+			return fmt.Errorf("%w; podman mistakes the name for the ID of its network %s (%.12s), so use a name that is not a hexadecimal number", refusal, n.Name, n.ID)
+		}
+	}
+	return refusal
 }
 
 func explainMissingChain(err error) error {
