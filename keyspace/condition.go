@@ -28,7 +28,8 @@ type conditionFilter struct {
 
 // apply returns the changes to execute. Those of one key must be adjacent.
 func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error) {
-	if f.IfFingerprint != 0 && f.k.fingerprint(changes, f.nowMs) != f.IfFingerprint {
+	contents := func(key string) []client.Change { return f.k.visibleContents(key, f.nowMs) }
+	if f.IfFingerprint != 0 && fingerprint.Of(changes, contents) != f.IfFingerprint {
 		return nil, fmt.Errorf("%w: a key of the update has changed", client.ErrConflict)
 	}
 	if !f.OnlyMissing && f.Combine == nil {
@@ -63,15 +64,13 @@ func (f conditionFilter) apply(changes []client.Change) ([]client.Change, error)
 	return missing, nil
 }
 
-// fingerprint hashes the contents that changes would replace. The caller must hold k.mu.
-func (k *Keyspace) fingerprint(changes []client.Change, nowMs int64) uint64 {
-	return fingerprint.Of(changes, func(key string) []client.Change {
-		e := keyEncoder{visible: func(res *crdt.Resolution, c *crdt.Cell) bool { return k.visibleIn(res, c, nowMs) }}
-		if _, _, err := e.appendChanges(slices.SortedFunc(slices.Values(k.index.ByKey(key)), crdt.ComparePaths)); err != nil {
-			return []client.Change{{Key: key}} // no listing has an unreadable key, so this matches none
-		}
-		return e.changes
-	})
+// visibleContents returns the changes that would recreate key, for a fingerprint. The caller must hold k.mu.
+func (k *Keyspace) visibleContents(key string, nowMs int64) []client.Change {
+	e := keyEncoder{visible: func(res *crdt.Resolution, c *crdt.Cell) bool { return k.visibleIn(res, c, nowMs) }}
+	if _, _, err := e.appendChanges(slices.SortedFunc(slices.Values(k.index.ByKey(key)), crdt.ComparePaths)); err != nil {
+		return []client.Change{{Key: key}} // no listing has an unreadable key, so this matches none
+	}
+	return e.changes
 }
 
 // setsFlagsOf reports whether c changes the Consul flags of key.

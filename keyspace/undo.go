@@ -7,6 +7,7 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/base/undolog"
+	"github.com/meshkv/meshkv/internal/fingerprint"
 )
 
 // An Undo gives package node access to the on-disk history of a [Keyspace]. It is not covered
@@ -92,7 +93,7 @@ func (u Undo) Cells(key string) []*crdt.Cell {
 func (u Undo) Fingerprint(key string, nowMs int64) uint64 {
 	u.k.mu.Lock()
 	defer u.k.mu.Unlock()
-	return u.k.fingerprint([]client.Change{{Verb: client.VerbDelete, Key: key}}, nowMs)
+	return fingerprint.OfKey(u.k.visibleContents(key, nowMs))
 }
 
 // CellsAt returns the live cells of key that have the given path.

@@ -27,14 +27,19 @@ func Of(update []client.Change, contents func(key string) []client.Change) uint6
 		for n < len(update) && update[n].Key == update[0].Key {
 			n++
 		}
-		sum += ofKey(scopeOf(update[:n]), contents(update[0].Key))
+		sum += ofScope(scopeOf(update[:n]), contents(update[0].Key))
 		update = update[n:]
 	}
 	return sum | 1
 }
 
-// ofKey hashes the contents that are within s. Only the order of a log's entries matters.
-func ofKey(s scope, contents []client.Change) (sum uint64) {
+// OfKey returns the fingerprint for an update that replaces one whole key, which has the given contents.
+func OfKey(contents []client.Change) uint64 {
+	return ofScope(scope{whole: true}, contents) | 1
+}
+
+// ofScope hashes the contents that are within s. Only the order of a log's entries matters.
+func ofScope(s scope, contents []client.Change) (sum uint64) {
 	for i, c := range contents {
 		if !s.includes(&c) {
 			continue

@@ -11,6 +11,7 @@ import (
 	"github.com/meshkv/meshkv/crdt"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/author"
+	"github.com/meshkv/meshkv/internal/fingerprint"
 	"github.com/meshkv/meshkv/internal/format/display"
 	"github.com/meshkv/meshkv/internal/format/reply"
 	"github.com/meshkv/meshkv/internal/model/undo"
@@ -47,9 +48,11 @@ func (s *counters) Apply(ctx context.Context, batch []*repair.Write) (applied []
 	request := s.next.Undo
 	request.Counters = &undo.Counters{OnlyMissing: s.merger.OnlyMissing, Combine: s.merger.Combine}
 	for _, w := range batch {
-		whole := []client.Change{{Verb: client.VerbDelete, Key: w.Key}}
-		request.Counters.Values = append(request.Counters.Values,
-			undo.Counter{Key: []byte(w.Key), N: w.Want.Number, Deadline: w.Want.Deadline, IfFingerprint: fingerprintOf(whole, w)})
+		counter := undo.Counter{Key: []byte(w.Key), N: w.Want.Number, Deadline: w.Want.Deadline}
+		if w.IfChanged != "" {
+			counter.IfFingerprint = fingerprint.OfKey(w.Listed)
+		}
+		request.Counters.Values = append(request.Counters.Values, counter)
 	}
 	var page client.Past
 	err = retryOverloaded(ctx, s.merger.Conn.RetryTimeout, func() (err error) {
