@@ -106,6 +106,17 @@ func (t *Target) Revision(ctx context.Context) (uint64, error) {
 // HasSettings reports whether the keyspace had non-default settings when it was opened.
 func (t *Target) HasSettings() bool { return t.Settings != client.KeyspaceSettings{} }
 
+// HasKeys reports whether the keyspace has a key with the prefix.
+func (t *Target) HasKeys(ctx context.Context, prefix string) (bool, error) {
+	if t.Absent && t.Strong == nil {
+		return false, nil
+	}
+	for _, err := range t.Keyspace.List(ctx, prefix, &client.ListOptions{Limit: 1, KeysOnly: true}) {
+		return err == nil, err
+	}
+	return false, nil
+}
+
 // Create creates the absent keyspace as spec describes.
 func (t *Target) Create(ctx context.Context, spec client.KeyspaceSpec) error {
 	_, err := t.Conn.Call(ctx, &client.Call{Op: client.OpCreateKeyspace, Keyspace: spec.Name, Spec: &spec})

@@ -210,7 +210,7 @@ func (r *Route) follow(ctx context.Context, m *bulk.Merger, mount consulmount.Mo
 		return err
 	}
 	if o.SkipOccupied {
-		if occupied, err := hasKeys(ctx, t, ""); err != nil || occupied {
+		if occupied, err := t.HasKeys(ctx, ""); err != nil || occupied {
 			return cmp.Or(err, errOccupied)
 		}
 	}

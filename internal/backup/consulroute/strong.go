@@ -96,8 +96,8 @@ func (r *Route) omitUnnamed(ctx context.Context) error {
 		}
 		if absent {
 			r.omitted = append(r.omitted, m.Prefix)
-			t.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and is too old to say whether the eventual keyspace %s served them; "+
-				"if it did, load an export of it from that time with 'meshkv import %s FILE', and otherwise delete them with 'meshkv del --prefix %[4]s'",
+			t.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and an eventual keyspace such as %s may have served them when it was written; "+
+				"only if one did, load an export of it from that time with 'meshkv import %s FILE'",
 				m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))
 		}
 	}
@@ -133,7 +133,7 @@ func (r *Route) mount(ctx context.Context, m describe.Mount, selected, dryRun bo
 		return fenced, err
 	}
 	// A move would delete the strong keys, or mix them with older ones.
-	switch occupied, err := hasKeys(ctx, t, m.Prefix); {
+	switch occupied, err := t.HasKeys(ctx, m.Prefix); {
 	case err != nil:
 		return fenced, err
 	case occupied && slices.ContainsFunc(t.Unfenced(ctx), func(u consulmount.Mount) bool { return isAt(u)(m) }):
@@ -144,7 +144,7 @@ func (r *Route) mount(ctx context.Context, m describe.Mount, selected, dryRun bo
 		return fenced, nil
 	}
 	if served != m.Prefix {
-		if occupied, err := hasKeys(ctx, eventual, ""); err != nil || !selected || occupied && !fenced {
+		if occupied, err := eventual.HasKeys(ctx, ""); err != nil || !selected || occupied && !fenced {
 			return false, err
 		}
 	}
@@ -177,15 +177,4 @@ func (r *Route) move(ctx context.Context, m describe.Mount, serving bool) (mount
 		r.omitted = append(r.omitted, m.Prefix)
 	}
 	return serving, nil
-}
-
-// hasKeys reports whether t has a key with the prefix.
-func hasKeys(ctx context.Context, t *bulk.Target, prefix string) (bool, error) {
-	if t.Absent && t.Strong == nil {
-		return false, nil
-	}
-	for _, err := range t.Keyspace.List(ctx, prefix, &client.ListOptions{Limit: 1, KeysOnly: true}) {
-		return err == nil, err
-	}
-	return false, nil
 }

@@ -33,6 +33,21 @@ func Moved(strong string, fences bulk.Fences) (mounts []Mount) {
 	return mounts
 }
 
+// MovedWithoutFence returns the mounts that the strong keyspace t has no record of. It omits those
+// under whose prefix t has keys, because a repair does not write the keys under a saved mount.
+func MovedWithoutFence(ctx context.Context, t *bulk.Target) (mounts []Mount, err error) {
+	for _, m := range t.Unfenced(ctx) {
+		occupied, err := t.HasKeys(ctx, m.Prefix)
+		if err != nil {
+			return nil, err
+		}
+		if !occupied {
+			mounts = append(mounts, Mount{Keyspace: m.Keyspace, Strong: m.Strong, Prefix: m.Prefix})
+		}
+	}
+	return mounts, nil
+}
+
 // served returns the mount of an eventual keyspace, if it has one. Only the registry can name the
 // strong keyspace without a server, and only administrators may read the registry.
 func served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mount, error) {

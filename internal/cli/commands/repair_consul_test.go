@@ -282,6 +282,30 @@ func TestPruneEmptiesPrefixThatHadMovedBack(t *testing.T) {
 	})
 }
 
+func TestPruneKeepsPrefixThatWasExportedWithoutFence(t *testing.T) {
+	for _, all := range []bool{false, true} {
+		t.Run(fmt.Sprint("all=", all), func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b, operand := newConsulBed(t, bed, "host-1"), "consul"
+				if all {
+					operand = "--all"
+				}
+				b.write("app/a=1:1 other=1:0")
+				b.move(true)
+				b.dropFence()
+				b.now()
+				export := writeFile(t, b.run("export "+operand).stdout)
+				b.now()
+				b.move(true)
+				b.move(false)
+				b.write("new=1:0")
+				b.run("import --prune " + operand + " " + export)
+				b.want("app/a=1:1 other=1:0")
+			})
+		})
+	}
+}
+
 func TestRestoreWarnsOfThawedCopy(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		b, backup := newConsulBed(t, bed, "host-1"), filepath.Join(t.TempDir(), "backup")

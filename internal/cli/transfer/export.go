@@ -149,6 +149,13 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	if c.Strong != nil {
 		head.Consul = append([]describe.Mount{}, describe.Moved(name, fences)...) // nil would mean that the prefixes are unknown
 	}
+	if at == nil {
+		unfenced, err := describe.MovedWithoutFence(ctx, c)
+		if err != nil {
+			return fmt.Errorf("export: %w", err)
+		}
+		head.Consul = append(head.Consul, unfenced...)
+	}
 	if c.Prefix != "" {
 		if keys, err = cutPrefix(ctx, c, &head, keys, past); err != nil {
 			return fmt.Errorf("export: %w", err)
