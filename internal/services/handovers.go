@@ -142,12 +142,11 @@ func (hs *Handovers) Reload(ctx context.Context, ds *Declarations) (changed bool
 	current, stale := r.bridgeCurrent, false
 	for _, h := range ds.handovers() {
 		s := hs.status[h]
+		if !current && s.State == handoverProvisional { // Consul may be gone, and its last instance outdated
+			continue
+		}
 		c := r.compare(ds, h, s.State == handoverProvisional)
-		switch {
-		case current:
-		case s.State == handoverProvisional: // Consul may be gone, and its last instance outdated
-			c = nil
-		case s.rejected() && s.Digest == ds.digest(h):
+		if !current && s.rejected() && s.Digest == ds.digest(h) {
 			c, stale = &comparison{obstacles: s.Causes}, true
 		}
 		if c != nil {
