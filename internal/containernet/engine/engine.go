@@ -232,7 +232,7 @@ func (e *engine) explainIDPrefix(ctx context.Context, name string, refusal error
 	}
 	for _, n := range all {
 		if n.Name != name && strings.HasPrefix(n.ID, name) {
-			return fmt.Errorf("%w; podman mistakes the name for the ID of its network %s (%.12s), so use a name that is not a hexadecimal number", refusal, n.Name, n.ID)
+			return fmt.Errorf("%w; podman reads the name as the ID of its network %s (%.12s), so use a name that is not a hexadecimal number", refusal, n.Name, n.ID)
 		}
 	}
 	return refusal
