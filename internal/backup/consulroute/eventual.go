@@ -37,8 +37,10 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 	then, wasMounted := f.mountOf(r.saved)
 	if prefix == "" {
 		if strong := f.find(then.Strong); wasMounted && (strong == nil || !strong.Selected) {
-			t.Conn.Notef("warning: %s does not serve the Consul keys under %q here, as it did when it was saved; to move them there, run '%s'",
-				t.Name(), then.Prefix, consulmount.MoveCommand(t.Name(), cmp.Or(then.Strong, "STRONG"), then.Prefix))
+			name := cmp.Or(then.Strong, "STRONG")
+			t.Conn.Notef("warning: %s does not serve the Consul keys under %q here, as it did when it was saved; to move them there, run '%s', "+
+				"or to copy its keys to where Consul's clients read them, run 'meshkv export %[1]s > COPY && meshkv import %[4]s COPY'",
+				t.Name(), then.Prefix, consulmount.MoveCommand(t.Name(), name, then.Prefix), display.ShellQuote(name+"/"+then.Prefix))
 		}
 		return nil
 	}
@@ -115,12 +117,13 @@ func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 	skips := t.SkipList(false)
 	defer skips.Close()
 	r.stale = make(map[string]bool)
-	unseen, first := 0, ""
+	seen, unseen, first := 0, 0, ""
 	for both, err := range bulk.Join(adopted, own, func(k *bulk.KeyState) string { return k.Key }) {
 		switch {
 		case err != nil:
 			return err
 		case both[0] != nil:
+			seen++
 		case frozen:
 			r.stale[both[1].Key] = true
 			skips.Add(both[1].Key, onlyCopy)
@@ -128,7 +131,8 @@ func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 			unseen, first = unseen+1, cmp.Or(first, both[1].Key)
 		}
 	}
-	if unseen > 0 { // after a thaw, nothing tells a leftover of a move from a key that native clients use
+	mayHaveServed := seen == 0 && strong.lacksMoves()
+	if unseen > 0 && !mayHaveServed { // after a thaw, nothing tells a leftover of a move from a key that native clients use
 		t.Conn.Notef("warning: %s: the file has %s, such as %q, that Consul's clients did not see then; if an earlier move has left them behind, delete them again",
 			t.Name(), display.Keys(unseen), first)
 	}

@@ -35,8 +35,46 @@ type Saved struct {
 	Selected bool
 	// NoFlags is true if the file says nothing about flags, so that equal values keep theirs.
 	NoFlags bool
-	// PrunedAt, if not zero, is the time of an export whose missing keys the command deletes.
-	PrunedAt time.Time
+	// ExportedAt is the time of an export of this whole keyspace, and zero for any other file.
+	ExportedAt time.Time
+}
+
+// lacksMoves reports whether s is an export by version 0.5, which omits a moved prefix without naming it.
+func (s *Saved) lacksMoves() bool { return !s.ExportedAt.IsZero() && s.Consul == nil }
+
+// FindMoves completes s.Consul from the history of the strong keyspace t, if the file does not list
+// the moved prefixes. If the history is too short, FindMoves returns the prefixes that may have moved.
+func (s *Saved) FindMoves(ctx context.Context, t *bulk.Target) (possible []describe.Mount, err error) {
+	if t.Strong == nil || !s.lacksMoves() {
+		return nil, nil
+	}
+	mounts, exact, err := describe.MaybeMoved(ctx, t, s.ExportedAt)
+	if err != nil {
+		return nil, err
+	}
+	lacking := []describe.Mount{}
+	for _, m := range mounts {
+		occupied, err := s.HasKeys(m.Prefix)
+		if err != nil {
+			return nil, err
+		}
+		if !occupied {
+			lacking = append(lacking, m)
+		}
+	}
+	if !exact {
+		return lacking, nil
+	}
+	s.Consul = lacking
+	return nil, nil
+}
+
+// HasKeys reports whether s has a key with the prefix.
+func (s *Saved) HasKeys(prefix string) (bool, error) {
+	for _, err := range filter(s.Keys, func(k *bulk.KeyState) bool { return strings.HasPrefix(k.Key, prefix) }) {
+		return err == nil, err
+	}
+	return false, nil
 }
 
 // moved returns the prefixes that had left a strong keyspace.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
@@ -23,6 +22,13 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 	}
 	if err != nil {
 		return err
+	}
+	possible, err := r.saved.FindMoves(ctx, t)
+	if err != nil {
+		return err
+	}
+	for _, m := range possible {
+		r.omitPossible(ctx, f, m)
 	}
 	var returned []describe.Mount // the prefixes that are no longer where the file has them
 	for _, m := range r.saved.moved() {
@@ -56,12 +62,12 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 	}
 	for _, fence := range r.fences {
 		mount, eventual := fence.Mount(t.Name()), f.find(fence.Keyspace)
-		hasOwnRoute := eventual != nil && eventual.Selected || slices.ContainsFunc(r.saved.moved(), isAt(mount))
+		hasOwnRoute := eventual != nil && eventual.Selected || slices.ContainsFunc(append(r.saved.moved(), possible...), isAt(mount))
 		if fence.Phase == consulmount.InEventual && !hasOwnRoute && consulmount.Overlaps(fence.Prefix, t.Prefix) {
 			r.followed = append(r.followed, mount)
 		}
 	}
-	return r.omitUnnamed(ctx)
+	return nil
 }
 
 // noteUnselected tells the user that the command does not write the eventual keyspace of m.
@@ -74,34 +80,17 @@ func (r *Route) noteUnselected(ctx context.Context, m describe.Mount) {
 	c.Notef("%s: skipped the keys under %q, because they are in the eventual keyspace %s; restore that keyspace too", m.Strong, m.Prefix, m.Keyspace)
 }
 
-// omitUnnamed keeps a prefix from being pruned if it may have been in an eventual keyspace when the
-// export was written. Version 0.5 omits such a prefix without naming it.
-func (r *Route) omitUnnamed(ctx context.Context) error {
-	t := r.target
-	if t.Strong == nil || r.saved.PrunedAt.IsZero() || r.saved.Consul != nil {
-		return nil
+// omitPossible leaves a prefix alone that may have been in an eventual keyspace when the file was written.
+func (r *Route) omitPossible(ctx context.Context, f File, m describe.Mount) {
+	r.omitted = append(r.omitted, m.Prefix)
+	switch eventual := f.find(m.Keyspace); {
+	case !r.fences.Protect(m.Prefix):
+		r.target.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and an eventual keyspace such as %s may have served them when it was written; "+
+			"only if one did, load an export of it from that time with 'meshkv import %s FILE'",
+			m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))
+	case eventual == nil || !eventual.Selected:
+		r.noteUnselected(ctx, m)
 	}
-	mounts, err := describe.MaybeMoved(ctx, t, r.saved.PrunedAt)
-	if err != nil {
-		return err
-	}
-	for _, m := range mounts {
-		absent := !r.fences.Protect(m.Prefix) // Follow prunes no key under a fence
-		for _, err := range filter(r.want, func(k *bulk.KeyState) bool { return strings.HasPrefix(k.Key, m.Prefix) }) {
-			if err != nil {
-				return err
-			}
-			absent = false
-			break
-		}
-		if absent {
-			r.omitted = append(r.omitted, m.Prefix)
-			t.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and an eventual keyspace such as %s may have served them when it was written; "+
-				"only if one did, load an export of it from that time with 'meshkv import %s FILE'",
-				m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))
-		}
-	}
-	return nil
 }
 
 // isAt returns a function that reports whether a saved mount equals m.

@@ -48,9 +48,9 @@ func MovedWithoutFence(ctx context.Context, t *bulk.Target) (mounts []Mount, err
 	return mounts, nil
 }
 
-// served returns the mount of an eventual keyspace, if it has one. Only the registry can name the
+// Served returns the mount of an eventual keyspace, if it has one. Only the registry can name the
 // strong keyspace without a server, and only administrators may read the registry.
-func served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mount, error) {
+func Served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mount, error) {
 	if info.ConsulPrefix == "" {
 		return nil, nil
 	}
@@ -130,23 +130,22 @@ func CheckUnmoved(ctx context.Context, c *bulk.Conn, before, saved []client.Keys
 }
 
 // MaybeMoved returns the prefixes that may have been outside the strong keyspace t at a time. If its
-// history does not reach that far, these are the prefixes of all recorded moves.
-func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) ([]Mount, error) {
+// history does not reach that far, these are the prefixes of all recorded moves, and exact is false.
+func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) (mounts []Mount, exact bool, err error) {
 	fences, err := t.FencesAt(ctx, client.Past{At: at})
 	if err == nil {
-		return Moved(t.Name(), fences), nil
+		return Moved(t.Name(), fences), true, nil
 	}
 	// The history is too short, or the node too old, or the time in its future, or its keeper down.
 	info, err := t.Keyspace.Info(ctx)
-	if err != nil {
-		return nil, err
+	if err != nil && !errors.Is(err, client.ErrDenied) { // the client may have permission for only some keys
+		return nil, false, err
 	}
-	var mounts []Mount
 	for _, prefix := range slices.Sorted(maps.Keys(info.ConsulMoves)) {
 		mounts = append(mounts, Mount{Keyspace: info.ConsulMoves[prefix], Strong: t.Name(), Prefix: prefix})
 	}
 	if len(mounts) > 0 {
-		return mounts, nil
+		return mounts, false, nil
 	}
 	recorded, err := recordedMounts(ctx, t.Conn, "") // a node of version 0.5 tells only administrators
 	for _, m := range recorded {
@@ -154,5 +153,5 @@ func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) ([]Mount, err
 			mounts = append(mounts, Mount{Keyspace: m.Keyspace, Strong: m.Strong, Prefix: m.Prefix})
 		}
 	}
-	return mounts, err
+	return mounts, false, err
 }

@@ -59,7 +59,7 @@ func Read(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) (d Descr
 	d.Mode = info.Mode
 	if info.Mode != client.StrongMode {
 		d.Settings = info.Settings
-		d.Consul, err = served(ctx, c, info)
+		d.Consul, err = Served(ctx, c, info)
 		return d, err
 	}
 	group, err := c.StrongInfo(ctx, info.Name)

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -304,6 +305,85 @@ func TestPruneKeepsPrefixThatWasExportedWithoutFence(t *testing.T) {
 			})
 		})
 	}
+}
+
+// exportAsOf returns the file of an export. If old is true, the file names no Consul prefixes, like that of version 0.5.
+func (b *consulBed) exportAsOf(old bool, operand string) string {
+	b.now()
+	defer b.now()
+	export := b.run("export " + operand).stdout
+	if old {
+		export = regexp.MustCompile(`,"consul":\[[^]]*\]`).ReplaceAllString(export, "")
+	}
+	return writeFile(b.t, export)
+}
+
+func TestImportFindsMovedPrefixInAnyExport(t *testing.T) {
+	const saved = "app/a=good:5 app/b=good:0 other=1:0"
+	for _, c := range []struct{ old, history bool }{{false, false}, {true, true}, {true, false}} {
+		for _, operand := range []string{"--all", "consul/app/"} {
+			for _, movedBack := range []bool{false, true} {
+				t.Run(fmt.Sprintf("%+v,%s,movedBack=%t", c, operand, movedBack), func(t *testing.T) {
+					runTestbed(t, func(t *testing.T, bed *testbed) {
+						b := newConsulBed(t, bed, "host-1")
+						b.write(saved)
+						b.move(true)
+						file := b.exportAsOf(c.old, "--all")
+						if movedBack {
+							b.move(false)
+						}
+						b.write("app/a=bad:0 app/b app/new=bad:0")
+						if !c.history {
+							b.run("keyspace set consul --history 0")
+						}
+						res := b.run("import --force --prune " + operand + " " + file)
+						if c.old && !c.history && movedBack && operand == "--all" {
+							res.expect(t, codeOK, "meshkv import consul/app/ FILE")
+							b.run("import --force --prune consul/app/ " + file)
+						} else if strings.Contains(res.stderr, "warning") {
+							t.Errorf("the import has warned: %s", res.stderr)
+						}
+						b.want(saved)
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestOldExportOfStrongKeyspaceListsNoServedKeys(t *testing.T) {
+	for _, history := range []string{"1h", "0"} {
+		t.Run(history, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1 other=1:0")
+				b.move(true)
+				file := b.exportAsOf(true, "consul")
+				b.run("keyspace set consul --history " + history)
+				res := b.run("import consul --force --prune " + file)
+				if res.expect(t, codeOK, "stay as they are"); strings.Contains(res.stderr, "meshkv del") {
+					t.Errorf("the import suggests a deletion: %s", res.stderr)
+				}
+			})
+		})
+	}
+}
+
+func TestTransferSaysWhereConsulKeysAre(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1 other=1:0")
+		before := b.exportAsOf(false, "consul")
+		b.run("import consul/app/ --dry-run "+before).expect(t, codeOK, "a prefix does not select keys")
+		b.move(true)
+		b.run("export consul").expect(t, codeOK, `lacks the keys under "app/"`)
+		file := b.exportAsOf(false, "config")
+		b.move(false)
+		b.write("app/a")
+		b.run("import config "+file).expect(t, codeOK, "meshkv export config > COPY && meshkv import consul/app/ COPY")
+		b.run("import consul/app/ " + b.exportAsOf(false, "config"))
+		b.want("app/a=1:1 other=1:0")
+	})
 }
 
 func TestRestoreWarnsOfThawedCopy(t *testing.T) {

@@ -35,7 +35,19 @@ type ExportOptions struct {
 func (t *Client) Export(ctx context.Context, w io.Writer, keyspace string, o ExportOptions) error {
 	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error {
 		c.WarnOfUnfenced(ctx)
-		return t.export(ctx, w, c, exportHeader{Partial: o.Partial}, o.At)
+		head := exportHeader{Partial: o.Partial}
+		if c.Strong == nil && c.Prefix == "" && o.At == nil {
+			if err := head.describeServedPrefix(ctx, c); err != nil {
+				return fmt.Errorf("export: %w", err)
+			}
+		}
+		if err := t.export(ctx, w, c, &head, o.At); err != nil || c.Strong == nil {
+			return err
+		}
+		for _, m := range head.Consul {
+			t.Notef("%s: the export lacks the keys under %q, because they are in keyspace %s; export that too, or use --all", m.Strong, m.Prefix, m.Keyspace)
+		}
+		return nil
 	})
 }
 
@@ -71,7 +83,7 @@ func (t *Client) ExportAll(ctx context.Context, w io.Writer, o ExportOptions) er
 		if err := head.describe(ctx, c, &info); err != nil {
 			return fmt.Errorf("export: keyspace %s: %w", info.Name, err)
 		}
-		if err := t.export(ctx, w, c, head, nil); err != nil {
+		if err := t.export(ctx, w, c, &head, nil); err != nil {
 			return err
 		}
 	}
@@ -114,7 +126,7 @@ func exportRevision(ctx context.Context, c *bulk.Target) (uint64, error) {
 
 // export writes the keyspace c to w as one export. It fills in the format, keyspace,
 // node and time of head, and writes head as the first line. If at is not nil, it exports the past.
-func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head exportHeader, at *client.Moment) error {
+func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head *exportHeader, at *client.Moment) error {
 	name := c.Name()
 	revision, err := exportRevision(ctx, c)
 	if err != nil {
@@ -157,7 +169,7 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 		head.Consul = append(head.Consul, unfenced...)
 	}
 	if c.Prefix != "" {
-		if keys, err = cutPrefix(ctx, c, &head, keys, past); err != nil {
+		if keys, err = cutPrefix(ctx, c, head, keys, past); err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
 	}
@@ -166,7 +178,7 @@ func (t *Client) export(ctx context.Context, w io.Writer, c *bulk.Target, head e
 	skipped := 0
 	buffered := bufio.NewWriterSize(w, 64<<10)
 	err = func() (err error) {
-		if out, err = newExportWriter(buffered, head); err != nil {
+		if out, err = newExportWriter(buffered, *head); err != nil {
 			return err
 		}
 		for k, err := range keys {

@@ -51,6 +51,18 @@ func (h *exportHeader) describe(ctx context.Context, c *bulk.Target, info *clien
 	return nil
 }
 
+// describeServedPrefix sets only the Consul prefix that the eventual keyspace c serves, if any.
+func (h *exportHeader) describeServedPrefix(ctx context.Context, c *bulk.Target) error {
+	if c.Absent {
+		return nil
+	}
+	info, err := c.Keyspace.Info(ctx)
+	if err == nil {
+		h.Consul, err = describe.Served(ctx, c.Conn, &info)
+	}
+	return err
+}
+
 // apply gives the keyspace c the pools of the header, and calls writeKeys. If c was absent when
 // the import began, it also gets the rest of the description.
 func (h *exportHeader) apply(ctx context.Context, c *bulk.Target, wasAbsent, dryRun bool, writeKeys func() error) error {

@@ -43,7 +43,7 @@ type exportHeader struct {
 	Partial  bool      `json:"partial,omitempty"` // keys that cannot be imported were skipped
 
 	// Only ExportAll writes the whole description and the pools, and only ImportAll applies them.
-	// Every export of a strong keyspace names the Consul prefixes whose keys it lacks.
+	// Every export of a whole keyspace names the Consul prefixes whose keys it lacks, or serves.
 	describe.Description
 	Pools []describe.Pool `json:"pools,omitempty"`
 }

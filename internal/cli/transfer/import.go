@@ -13,7 +13,6 @@ import (
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/consulroute"
-	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/backup/repair"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/cli/keypath"
@@ -51,13 +50,10 @@ func resultOf(m *bulk.Merger) Result {
 }
 
 // route finds out where the keys of the section belong in the keyspace c.
-func (e *section) route(ctx context.Context, c *bulk.Target, dryRun, prune bool) (*consulroute.Route, error) {
+func (e *section) route(ctx context.Context, c *bulk.Target, dryRun bool) (*consulroute.Route, error) {
 	var file consulroute.File
 	self := e.saved(c.Name())
 	self.Selected = true
-	if prune && c.Prefix == "" && e.header.Keyspace == c.Name() {
-		self.PrunedAt = e.header.At
-	}
 	for _, other := range e.beside {
 		if other == e {
 			file = append(file, self)
@@ -69,10 +65,14 @@ func (e *section) route(ctx context.Context, c *bulk.Target, dryRun, prune bool)
 }
 
 func (e *section) saved(name string) *consulroute.Saved {
-	return &consulroute.Saved{
+	s := &consulroute.Saved{
 		Name: name, Description: &e.header.Description, Keys: e.keys(), Count: e.trailer.Keys,
 		Selected: e.selected, NoFlags: e.header.Format == "" && e.flagged == 0,
 	}
+	if e.header.Keyspace == name {
+		s.ExportedAt = e.header.At
+	}
+	return s
 }
 
 // isPruned reports whether pruning deletes a key. Keys with reserved names hold meshkv's own data.
@@ -121,7 +121,7 @@ func (t *Client) importSection(ctx context.Context, c *bulk.Target, f *section, 
 	if !o.DryRun {
 		c.AwaitFences(ctx)
 	}
-	route, err := f.route(ctx, c, o.DryRun, o.Prune)
+	route, err := f.route(ctx, c, o.DryRun)
 	if err != nil {
 		return Result{}, fmt.Errorf("import: %w", err)
 	}
@@ -279,29 +279,9 @@ func (t *Client) withSection(ctx context.Context, keyspace string, in bulk.Input
 		f.beside = e.sections
 	}
 	return t.withPrefix(ctx, keyspace, o.Prefix, func(c *bulk.Target) error {
-		if o.Prefix == "" || f.lines == 0 {
+		if o.Prefix == "" {
 			return fn(c, f)
 		}
-		served, err := f.served(ctx, c)
-		if err != nil {
-			return err
-		}
-		prefixed, err := f.withKeyPrefix(o.Prefix, served)
-		if err != nil {
-			return fmt.Errorf("%s cannot be imported under this prefix, and nothing was changed: %w", in.Name(), err)
-		}
-		defer prefixed.close()
-		prefixed.sections[0].header = f.header
-		prefixed.sections[0].header.Consul = nil // the keys have other names now
-		return fn(c, prefixed.sections[0])
+		return f.withPrefix(ctx, c, in, fn)
 	})
-}
-
-// served reports whether e is an export of an eventual keyspace that served the Consul prefix c.Prefix.
-func (e *section) served(ctx context.Context, c *bulk.Target) (bool, error) {
-	if c.Strong == nil || e.header.Format == "" || consulmount.CheckPrefix(c.Prefix) != nil {
-		return false, nil
-	}
-	mounts, err := describe.MaybeMoved(ctx, c, e.header.At)
-	return slices.Contains(mounts, describe.Mount{Keyspace: e.header.Keyspace, Strong: c.Name(), Prefix: c.Prefix}), err
 }

@@ -52,7 +52,7 @@ func rollback(ctx context.Context, m *bulk.Merger, f *section) error {
 	if err := requireInitialSync(ctx, m.Target, name); err != nil {
 		return err
 	}
-	route, err := f.route(ctx, m.Target, m.DryRun, true)
+	route, err := f.route(ctx, m.Target, m.DryRun)
 	if err != nil {
 		return err
 	}
