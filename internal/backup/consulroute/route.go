@@ -42,35 +42,29 @@ type Saved struct {
 // lacksMoves reports whether s is an export by version 0.5, which omits a moved prefix without naming it.
 func (s *Saved) lacksMoves() bool { return !s.ExportedAt.IsZero() && s.Consul == nil }
 
-// FindMoves completes s.Consul from the history of the strong keyspace t, if the file does not list
-// the moved prefixes. If the history is too short, FindMoves returns the prefixes that may have moved.
-func (s *Saved) FindMoves(ctx context.Context, t *bulk.Target) (possible []describe.Mount, err error) {
+// PossibleMoves returns the prefixes of the strong keyspace t that the file may omit without naming
+// them. Even the history cannot prove that it does, because the file may come from another cluster.
+func (s *Saved) PossibleMoves(ctx context.Context, t *bulk.Target) (possible []describe.Mount, err error) {
 	if t.Strong == nil || !s.lacksMoves() {
 		return nil, nil
 	}
-	mounts, exact, err := describe.MaybeMoved(ctx, t, s.ExportedAt)
+	mounts, err := describe.MaybeMoved(ctx, t, s.ExportedAt)
 	if err != nil {
 		return nil, err
 	}
-	lacking := []describe.Mount{}
 	for _, m := range mounts {
-		occupied, err := s.HasKeys(m.Prefix)
+		occupied, err := s.hasKeys(m.Prefix)
 		if err != nil {
 			return nil, err
 		}
 		if !occupied {
-			lacking = append(lacking, m)
+			possible = append(possible, m)
 		}
 	}
-	if !exact {
-		return lacking, nil
-	}
-	s.Consul = lacking
-	return nil, nil
+	return possible, nil
 }
 
-// HasKeys reports whether s has a key with the prefix.
-func (s *Saved) HasKeys(prefix string) (bool, error) {
+func (s *Saved) hasKeys(prefix string) (bool, error) {
 	for _, err := range filter(s.Keys, func(k *bulk.KeyState) bool { return strings.HasPrefix(k.Key, prefix) }) {
 		return err == nil, err
 	}

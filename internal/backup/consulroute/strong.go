@@ -23,7 +23,7 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 	if err != nil {
 		return err
 	}
-	possible, err := r.saved.FindMoves(ctx, t)
+	possible, err := r.saved.PossibleMoves(ctx, t)
 	if err != nil {
 		return err
 	}

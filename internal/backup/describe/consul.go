@@ -130,22 +130,22 @@ func CheckUnmoved(ctx context.Context, c *bulk.Conn, before, saved []client.Keys
 }
 
 // MaybeMoved returns the prefixes that may have been outside the strong keyspace t at a time. If its
-// history does not reach that far, these are the prefixes of all recorded moves, and exact is false.
-func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) (mounts []Mount, exact bool, err error) {
+// history does not reach that far, these are the prefixes of all recorded moves.
+func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) (mounts []Mount, err error) {
 	fences, err := t.FencesAt(ctx, client.Past{At: at})
 	if err == nil {
-		return Moved(t.Name(), fences), true, nil
+		return Moved(t.Name(), fences), nil
 	}
 	// The history is too short, or the node too old, or the time in its future, or its keeper down.
 	info, err := t.Keyspace.Info(ctx)
 	if err != nil && !errors.Is(err, client.ErrDenied) { // the client may have permission for only some keys
-		return nil, false, err
+		return nil, err
 	}
 	for _, prefix := range slices.Sorted(maps.Keys(info.ConsulMoves)) {
 		mounts = append(mounts, Mount{Keyspace: info.ConsulMoves[prefix], Strong: t.Name(), Prefix: prefix})
 	}
 	if len(mounts) > 0 {
-		return mounts, false, nil
+		return mounts, nil
 	}
 	recorded, err := recordedMounts(ctx, t.Conn, "") // a node of version 0.5 tells only administrators
 	for _, m := range recorded {
@@ -153,5 +153,5 @@ func MaybeMoved(ctx context.Context, t *bulk.Target, at time.Time) (mounts []Mou
 			mounts = append(mounts, Mount{Keyspace: m.Keyspace, Strong: m.Strong, Prefix: m.Prefix})
 		}
 	}
-	return mounts, false, err
+	return mounts, err
 }

@@ -337,7 +337,7 @@ func TestImportFindsMovedPrefixInAnyExport(t *testing.T) {
 							b.run("keyspace set consul --history 0")
 						}
 						res := b.run("import --force --prune " + operand + " " + file)
-						if c.old && !c.history && movedBack && operand == "--all" {
+						if c.old && movedBack && operand == "--all" {
 							res.expect(t, codeOK, "meshkv import consul/app/ FILE")
 							b.run("import --force --prune consul/app/ " + file)
 						} else if strings.Contains(res.stderr, "warning") {
@@ -349,6 +349,20 @@ func TestImportFindsMovedPrefixInAnyExport(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestOldExportOfOtherClusterLeavesPrefixAlone(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		other, b := newConsulBed(t, bed, "other"), newConsulBed(t, bed, "host-1")
+		other.write("other=1:0")
+		other.run("put config/native 1")
+		b.write("app/a=1:1")
+		b.move(true)
+		file := other.exportAsOf(true, "--all")
+		b.move(false)
+		b.run("import consul --force --prune " + file)
+		b.want("app/a=1:1 other=1:0")
+	})
 }
 
 func TestOldExportOfStrongKeyspaceListsNoServedKeys(t *testing.T) {
@@ -377,8 +391,11 @@ func TestTransferSaysWhereConsulKeysAre(t *testing.T) {
 		b.run("import consul/app/ --dry-run "+before).expect(t, codeOK, "a prefix does not select keys")
 		b.move(true)
 		b.run("export consul").expect(t, codeOK, `lacks the keys under "app/"`)
-		file := b.exportAsOf(false, "config")
+		file, strong, all := b.exportAsOf(false, "config"), b.exportAsOf(false, "consul"), b.exportAsOf(false, "--all")
 		b.move(false)
+		for prefix, lacking := range map[string]string{"consul/app/": strong, "consul/app/db/": all} {
+			bed.meshkv("import", prefix, lacking, "--prune", "--addr", b.api).expect(t, codeUsage, "load a file that has config with 'meshkv import consul/app/ FILE'")
+		}
 		b.write("app/a")
 		b.run("import config "+file).expect(t, codeOK, "meshkv export config > COPY && meshkv import consul/app/ COPY")
 		b.run("import consul/app/ " + b.exportAsOf(false, "config"))

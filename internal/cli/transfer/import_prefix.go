@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/describe"
+	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
+	"github.com/meshkv/meshkv/internal/format/display"
 )
 
 // withPrefix calls fn with the keys that an import of e writes under c.Prefix.
@@ -16,14 +19,19 @@ func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input,
 	switch {
 	case err != nil:
 		return err
+	case source != e && e.header.Consul == nil:
+		c.Conn.Notef("%s: the keys under %q come from the saved keyspace %s, which has served that Consul prefix; if another one served it when the file was written, import an export of only that one",
+			c.Name(), c.Prefix, source.header.Keyspace)
 	case source != e:
-		c.Conn.Notef("%s: the keys under %q come from the saved keyspace %s, which has served that Consul prefix", c.Name(), c.Prefix, source.header.Keyspace)
+		c.Conn.Notef("%s: the keys under %q come from the saved keyspace %s, which served that Consul prefix", c.Name(), c.Prefix, source.header.Keyspace)
 	case e.header.Keyspace == c.Name():
-		if nested, err := e.saved(c.Name()).HasKeys(c.Prefix); err != nil {
-			return err
-		} else if nested {
-			c.Conn.Notef("warning: the file is an export of all of %s, and %q is prepended to each of its keys; a prefix does not select keys", c.Name(), c.Prefix)
+		for _, m := range e.header.Consul {
+			if m.Strong == c.Name() && strings.HasPrefix(c.Prefix, m.Prefix) {
+				return usererr.Usagef("the export of %s lacks the keys under %q, because they were in keyspace %s; load a file that has %[3]s with 'meshkv import %s FILE'",
+					m.Strong, m.Prefix, display.Printable(m.Keyspace), display.ShellQuote(m.Strong+"/"+m.Prefix))
+			}
 		}
+		c.Conn.Notef("warning: the file is an export of all of %s, and %q is prepended to each of its keys; a prefix does not select keys", c.Name(), c.Prefix)
 	}
 	if source.lines == 0 {
 		return fn(c, source)
@@ -46,9 +54,9 @@ func (e *section) sourceOfPrefix(ctx context.Context, c *bulk.Target) (source *s
 	}
 	var possible []describe.Mount
 	if e.header.Keyspace == c.Name() {
-		possible, err = e.saved(c.Name()).FindMoves(ctx, c)
+		possible, err = e.saved(c.Name()).PossibleMoves(ctx, c)
 	} else {
-		possible, _, err = describe.MaybeMoved(ctx, c, e.header.At)
+		possible, err = describe.MaybeMoved(ctx, c, e.header.At)
 	}
 	mounts := slices.Concat(e.header.Consul, possible)
 	for _, s := range append([]*section{e}, e.beside...) {
