@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/meshkv/meshkv/client"
@@ -36,13 +37,7 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 	}
 	then, wasMounted := f.mountOf(r.saved)
 	if prefix == "" {
-		if strong := f.find(then.Strong); wasMounted && (strong == nil || !strong.Selected) {
-			name := cmp.Or(then.Strong, "STRONG")
-			t.Conn.Notef("warning: %s does not serve the Consul keys under %q here, as it did when it was saved; to move them there, run '%s', "+
-				"or to copy its keys to where Consul's clients read them, run 'meshkv export %[1]s > COPY && meshkv import %[4]s COPY'",
-				t.Name(), then.Prefix, consulmount.MoveCommand(t.Name(), name, then.Prefix), display.ShellQuote(name+"/"+then.Prefix))
-		}
-		return nil
+		return r.warnOfUnserved(ctx, f, then, wasMounted)
 	}
 	if r.saved.NoFlags {
 		t.Flagged = false
@@ -64,6 +59,26 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 			return r.adopt(f, s, fences[i].Mount(s.Name))
 		}
 	}
+	return nil
+}
+
+// warnOfUnserved warns that Consul's clients do not see the repair of a keyspace that has served them.
+func (r *Route) warnOfUnserved(ctx context.Context, f File, m describe.Mount, wasMounted bool) (err error) {
+	t := r.target
+	if !wasMounted {
+		if m, wasMounted, err = describe.Returned(ctx, t); !wasMounted {
+			return err
+		}
+	}
+	if strong := f.find(m.Strong); strong != nil && strong.Selected {
+		return nil
+	}
+	strong := cmp.Or(m.Strong, "STRONG")
+	advice := fmt.Sprintf("to copy its keys to where Consul's clients read them, run 'meshkv export %s > COPY && meshkv import %s COPY'", t.Name(), display.ShellQuote(strong+"/"+m.Prefix))
+	if !t.Settings.Frozen { // a move would replace a frozen copy with Consul's current keys
+		advice += fmt.Sprintf(", or to move the prefix, run '%s'", consulmount.MoveCommand(t.Name(), strong, m.Prefix))
+	}
+	t.Conn.Notef("warning: %s does not serve the Consul keys under %q here, although it did before; %s", t.Name(), m.Prefix, advice)
 	return nil
 }
 

@@ -64,6 +64,21 @@ func Served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mou
 	return []Mount{mount}, err
 }
 
+// Returned returns the mount of which the keyspace t is the frozen copy. It returns false for any
+// other keyspace, and to a client that may not read the registry.
+func Returned(ctx context.Context, t *bulk.Target) (mount Mount, ok bool, err error) {
+	if !t.Settings.Frozen {
+		return Mount{}, false, nil
+	}
+	recorded, err := recordedMounts(ctx, t.Conn, t.Name())
+	for _, m := range recorded {
+		if m.Keyspace == t.Name() && m.State == consulmount.Returned {
+			return Mount{Keyspace: m.Keyspace, Strong: m.Strong, Prefix: m.Prefix}, true, nil
+		}
+	}
+	return Mount{}, false, err
+}
+
 // InheritedFences returns the fences that an absent strong keyspace would get at its creation. A client
 // that may not read the registry gets none.
 func InheritedFences(ctx context.Context, c *bulk.Conn, strong string) (fences bulk.Fences, err error) {

@@ -375,7 +375,8 @@ func TestOldExportOfStrongKeyspaceListsNoServedKeys(t *testing.T) {
 				file := b.exportAsOf(true, "consul")
 				b.run("keyspace set consul --history " + history)
 				res := b.run("import consul --force --prune " + file)
-				if res.expect(t, codeOK, "stay as they are"); strings.Contains(res.stderr, "meshkv del") {
+				res.expect(t, codeOK, "stay as they are")
+				if strings.Contains(res.stderr, "meshkv del") {
 					t.Errorf("the import suggests a deletion: %s", res.stderr)
 				}
 			})
@@ -393,13 +394,51 @@ func TestTransferSaysWhereConsulKeysAre(t *testing.T) {
 		b.run("export consul").expect(t, codeOK, `lacks the keys under "app/"`)
 		file, strong, all := b.exportAsOf(false, "config"), b.exportAsOf(false, "consul"), b.exportAsOf(false, "--all")
 		b.move(false)
-		for prefix, lacking := range map[string]string{"consul/app/": strong, "consul/app/db/": all} {
-			bed.meshkv("import", prefix, lacking, "--prune", "--addr", b.api).expect(t, codeUsage, "load a file that has config with 'meshkv import consul/app/ FILE'")
+		for prefix, export := range map[string]string{"consul/app/": strong, "consul/app/db/": all} {
+			bed.meshkv("import", prefix, export, "--prune", "--addr", b.api).expect(t, codeUsage, "load a file that has config with 'meshkv import consul/app/ FILE'")
 		}
 		b.write("app/a")
 		b.run("import config "+file).expect(t, codeOK, "meshkv export config > COPY && meshkv import consul/app/ COPY")
 		b.run("import consul/app/ " + b.exportAsOf(false, "config"))
 		b.want("app/a=1:1 other=1:0")
+	})
+}
+
+func TestImportIntoFrozenCopyLeadsToConsulKeys(t *testing.T) {
+	for _, old := range []bool{false, true} {
+		t.Run(fmt.Sprint("old=", old), func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b := newConsulBed(t, bed, "host-1")
+				b.write("app/a=1:1 other=1:0")
+				b.move(true)
+				earlier, strong := b.exportAsOf(old, "config"), b.exportAsOf(old, "consul")
+				b.write("app/a=2:1")
+				equal := b.exportAsOf(old, "config")
+				b.move(false)
+				b.write("app/a=bad:0")
+
+				res := b.run("import --force config " + equal)
+				res.expect(t, codeOK, "meshkv import consul/app/ COPY")
+				if strings.Contains(res.stderr, "--consul-prefix") {
+					t.Errorf("the import advises a move, which would replace the copy: %s", res.stderr)
+				}
+				bed.meshkv("import", "--force", "config", earlier, "--addr", b.api).expect(t, codeConflict, "meshkv import consul/app/ FILE")
+				bed.meshkv("import", "--force", "--prune", "consul/app/", strong, "--addr", b.api).expect(t, codeUsage, "load a file that has config")
+				b.run("import --force consul/app/ " + earlier)
+				b.want("app/a=1:1 other=1:0")
+			})
+		})
+	}
+}
+
+func TestExportOfPrefixSaysWhatItsClientCannotSee(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		admin, newClient := newSecuredConsulBed(t, bed)
+		admin.run("put consul/app/a 1")
+		admin.move(true)
+		newClient("--read consul/app/ --read config").run("export consul/app/").expect(t, codeOK, `"partial":true`, "they are in keyspace config")
+		newClient("--read consul/app/").run("export consul/app/").expect(t, codeOK, "cannot tell whether the export lacks")
+		newClient("--read config/db/").run("export config/db/").expect(t, codeOK, "lacks the keys' flags")
 	})
 }
 

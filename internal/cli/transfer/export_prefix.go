@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 )
 
@@ -15,6 +16,11 @@ import (
 // of section.withKeyPrefix. past is zero for an export of the present.
 func cutPrefix(ctx context.Context, c *bulk.Target, head *exportHeader, keys iter.Seq2[bulk.KeyState, error], past client.Past) (iter.Seq2[bulk.KeyState, error], error) {
 	head.Keyspace += "/" + c.Prefix // so that no rollback mistakes the file for the whole keyspace
+	if c.Strong != nil && c.HidesFences(ctx) {
+		if err := head.guessMoves(ctx, c); err != nil {
+			return nil, err
+		}
+	}
 	for _, m := range head.Consul {
 		if consulmount.Overlaps(m.Prefix, c.Prefix) {
 			head.Partial = true
@@ -23,7 +29,9 @@ func cutPrefix(ctx context.Context, c *bulk.Target, head *exportHeader, keys ite
 	}
 	head.Consul = nil
 	flags, err := flagsAt(ctx, c, past)
-	if err != nil && !errors.Is(err, client.ErrDenied) {
+	if errors.Is(err, client.ErrDenied) {
+		c.Conn.Notef("this client may not read all of %s, so if that keyspace serves a Consul prefix, the export lacks the keys' flags", c.Name())
+	} else if err != nil {
 		return nil, err
 	}
 	mount := consulmount.Mount{Prefix: c.Prefix}
@@ -40,6 +48,21 @@ func cutPrefix(ctx context.Context, c *bulk.Target, head *exportHeader, keys ite
 			}
 		}
 	}, nil
+}
+
+// guessMoves lists the Consul prefixes that a client sees without the fences of c: those of the
+// eventual keyspaces that it may read.
+func (h *exportHeader) guessMoves(ctx context.Context, c *bulk.Target) error {
+	infos, err := c.Conn.Keyspaces(ctx)
+	for _, info := range infos {
+		if info.ConsulPrefix != "" && consulmount.Overlaps(info.ConsulPrefix, c.Prefix) {
+			h.Consul = append(h.Consul, describe.Mount{Keyspace: info.Name, Prefix: info.ConsulPrefix})
+		}
+	}
+	if len(h.Consul) == 0 && err == nil {
+		c.Conn.Notef("this client may not read all of %s, so it cannot tell whether the export lacks a Consul prefix that has moved to an eventual keyspace", c.Name())
+	}
+	return err
 }
 
 // flagsAt returns the Consul flags that an eventual keyspace had at the time of past, or has now.

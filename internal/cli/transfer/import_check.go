@@ -11,6 +11,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 	"github.com/meshkv/meshkv/internal/format/display"
@@ -169,6 +170,10 @@ func (r *importRules) checkChangedKeys(ctx context.Context, c *bulk.Target, f *s
 	case err != nil:
 		return err
 	case s.Frozen && len(changed) > 0:
+		if m, returned, _ := describe.Returned(ctx, c); returned { // without the registry, the general advice remains
+			return fmt.Errorf(`%w: it is the copy that the Consul prefix %q has left behind; to repair Consul's keys, run "meshkv import %s FILE", and to change only the copy, run "meshkv keyspace thaw %s" first`,
+				client.ErrFrozen, m.Prefix, display.ShellQuote(m.Strong+"/"+m.Prefix), r.name)
+		}
 		return fmt.Errorf(`%w: run "meshkv keyspace thaw %s" first`, client.ErrFrozen, r.name)
 	case s.MaxKeys > 0 && neededKeys > s.MaxKeys:
 		return fmt.Errorf(`%w: the keyspace would have %s, but allows %s; run "meshkv keyspace set %s --max-keys %d"`,

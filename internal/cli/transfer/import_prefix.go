@@ -15,19 +15,21 @@ import (
 
 // withPrefix calls fn with the keys that an import of e writes under c.Prefix.
 func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input, fn func(c *bulk.Target, f *section) error) error {
-	source, served, err := e.sourceOfPrefix(ctx, c)
-	switch {
-	case err != nil:
+	mounts, err := e.mountsOf(ctx, c)
+	if err != nil {
 		return err
+	}
+	source, served := e.serving(c, mounts)
+	switch {
 	case source != e && e.header.Consul == nil:
 		c.Conn.Notef("%s: the keys under %q come from the saved keyspace %s, which has served that Consul prefix; if another one served it when the file was written, import an export of only that one",
 			c.Name(), c.Prefix, source.header.Keyspace)
 	case source != e:
 		c.Conn.Notef("%s: the keys under %q come from the saved keyspace %s, which served that Consul prefix", c.Name(), c.Prefix, source.header.Keyspace)
 	case e.header.Keyspace == c.Name():
-		for _, m := range e.header.Consul {
+		for _, m := range mounts {
 			if m.Strong == c.Name() && strings.HasPrefix(c.Prefix, m.Prefix) {
-				return usererr.Usagef("the export of %s lacks the keys under %q, because they were in keyspace %s; load a file that has %[3]s with 'meshkv import %s FILE'",
+				return usererr.Usagef("the export of %s has no keys under %q, because keyspace %s has served them; load a file that has %[3]s with 'meshkv import %s FILE'",
 					m.Strong, m.Prefix, display.Printable(m.Keyspace), display.ShellQuote(m.Strong+"/"+m.Prefix))
 			}
 		}
@@ -46,23 +48,26 @@ func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input,
 	return fn(c, prefixed.sections[0])
 }
 
-// sourceOfPrefix returns the section of the eventual keyspace that served the Consul prefix c.Prefix
-// when the file was written. If the file has no such section, it returns e, and served is false.
-func (e *section) sourceOfPrefix(ctx context.Context, c *bulk.Target) (source *section, served bool, err error) {
-	if c.Strong == nil || e.header.Format == "" || consulmount.CheckPrefix(c.Prefix) != nil {
-		return e, false, nil
+// mountsOf returns the Consul prefixes that had, or may have, left the keyspace c when e was written.
+func (e *section) mountsOf(ctx context.Context, c *bulk.Target) ([]describe.Mount, error) {
+	switch {
+	case c.Strong == nil || e.header.Format == "" || consulmount.CheckPrefix(c.Prefix) != nil:
+		return nil, nil
+	case e.header.Keyspace == c.Name():
+		possible, err := e.saved(c.Name()).PossibleMoves(ctx, c)
+		return slices.Concat(e.header.Consul, possible), err
 	}
-	var possible []describe.Mount
-	if e.header.Keyspace == c.Name() {
-		possible, err = e.saved(c.Name()).PossibleMoves(ctx, c)
-	} else {
-		possible, err = describe.MaybeMoved(ctx, c, e.header.At)
-	}
-	mounts := slices.Concat(e.header.Consul, possible)
+	possible, err := describe.MaybeMoved(ctx, c, e.header.At)
+	return slices.Concat(e.header.Consul, possible), err
+}
+
+// serving returns the section of the eventual keyspace that has c.Prefix among mounts. If the file
+// has no such section, it returns e and false.
+func (e *section) serving(c *bulk.Target, mounts []describe.Mount) (*section, bool) {
 	for _, s := range append([]*section{e}, e.beside...) {
 		if slices.Contains(mounts, describe.Mount{Keyspace: s.header.Keyspace, Strong: c.Name(), Prefix: c.Prefix}) {
-			return s, true, err
+			return s, true
 		}
 	}
-	return e, false, err
+	return e, false
 }
