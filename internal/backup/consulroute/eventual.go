@@ -56,22 +56,37 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 			return err
 		}
 		if i := slices.IndexFunc(fences, func(f bulk.Fence) bool { return f.Keyspace == t.Name() }); i >= 0 {
-			return r.adopt(f, s, fences[i].Mount(s.Name))
+			now := fences[i].Mount(s.Name)
+			if served, err := mayHaveServed(ctx, t.Conn, s, now); served || err != nil {
+				return err
+			}
+			return r.adopt(f, s, now)
 		}
 	}
 	return nil
 }
 
+// mayHaveServed reports whether m is among the possible moves of the saved keyspace strong.
+func mayHaveServed(ctx context.Context, c *bulk.Conn, strong *Saved, m consulmount.Mount) (bool, error) {
+	if !strong.lacksMoves() {
+		return false, nil
+	}
+	t, err := c.Open(ctx, strong.Name)
+	if err != nil {
+		return false, err
+	}
+	possible, err := strong.PossibleMoves(ctx, t)
+	return slices.ContainsFunc(possible, isAt(m)), err
+}
+
 // warnOfUnserved warns that Consul's clients do not see the repair of a keyspace that has served them.
 func (r *Route) warnOfUnserved(ctx context.Context, f File, m describe.Mount, wasMounted bool) (err error) {
 	t := r.target
-	if !wasMounted {
-		if m, wasMounted, err = describe.Returned(ctx, t); !wasMounted {
-			return err
-		}
+	if !wasMounted && r.saved.lacksMoves() {
+		m, wasMounted, err = describe.Returned(ctx, t)
 	}
-	if strong := f.find(m.Strong); strong != nil && strong.Selected {
-		return nil
+	if strong := f.find(m.Strong); !wasMounted || strong != nil && strong.Selected {
+		return err
 	}
 	strong := cmp.Or(m.Strong, "STRONG")
 	advice := fmt.Sprintf("to copy its keys to where Consul's clients read them, run 'meshkv export %s > COPY && meshkv import %s COPY'", t.Name(), display.ShellQuote(strong+"/"+m.Prefix))
@@ -132,13 +147,12 @@ func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 	skips := t.SkipList(false)
 	defer skips.Close()
 	r.stale = make(map[string]bool)
-	seen, unseen, first := 0, 0, ""
+	unseen, first := 0, ""
 	for both, err := range bulk.Join(adopted, own, func(k *bulk.KeyState) string { return k.Key }) {
 		switch {
 		case err != nil:
 			return err
 		case both[0] != nil:
-			seen++
 		case frozen:
 			r.stale[both[1].Key] = true
 			skips.Add(both[1].Key, onlyCopy)
@@ -146,8 +160,7 @@ func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 			unseen, first = unseen+1, cmp.Or(first, both[1].Key)
 		}
 	}
-	mayHaveServed := seen == 0 && strong.lacksMoves()
-	if unseen > 0 && !mayHaveServed { // after a thaw, nothing tells a leftover of a move from a key that native clients use
+	if unseen > 0 { // after a thaw, nothing tells a leftover of a move from a key that native clients use
 		t.Conn.Notef("warning: %s: the file has %s, such as %q, that Consul's clients did not see then; if an earlier move has left them behind, delete them again",
 			t.Name(), display.Keys(unseen), first)
 	}

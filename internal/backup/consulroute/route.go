@@ -39,7 +39,7 @@ type Saved struct {
 	ExportedAt time.Time
 }
 
-// lacksMoves reports whether s is an export by version 0.5, which omits a moved prefix without naming it.
+// lacksMoves reports whether s is an export that may not name its Consul prefixes, as one by version 0.5 does not.
 func (s *Saved) lacksMoves() bool { return !s.ExportedAt.IsZero() && s.Consul == nil }
 
 // PossibleMoves returns the prefixes of the strong keyspace t that the file may omit without naming

@@ -62,8 +62,9 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 	}
 	for _, fence := range r.fences {
 		mount, eventual := fence.Mount(t.Name()), f.find(fence.Keyspace)
-		hasOwnRoute := eventual != nil && eventual.Selected || slices.ContainsFunc(append(r.saved.moved(), possible...), isAt(mount))
-		if fence.Phase == consulmount.InEventual && !hasOwnRoute && consulmount.Overlaps(fence.Prefix, t.Prefix) {
+		hasOwnRoute := eventual != nil && eventual.Selected || slices.ContainsFunc(r.saved.moved(), isAt(mount))
+		unknown := slices.ContainsFunc(possible, func(m describe.Mount) bool { return m.Prefix == fence.Prefix })
+		if fence.Phase == consulmount.InEventual && !hasOwnRoute && !unknown && consulmount.Overlaps(fence.Prefix, t.Prefix) {
 			r.followed = append(r.followed, mount)
 		}
 	}
@@ -84,7 +85,7 @@ func (r *Route) noteUnselected(ctx context.Context, m describe.Mount) {
 func (r *Route) omitPossible(ctx context.Context, f File, m describe.Mount) {
 	r.omitted = append(r.omitted, m.Prefix)
 	switch eventual := f.find(m.Keyspace); {
-	case !r.fences.Protect(m.Prefix):
+	case !slices.ContainsFunc(r.fences, func(f bulk.Fence) bool { return isAt(f.Mount(m.Strong))(m) }):
 		r.target.Conn.Notef("warning: %s: skipped the keys under %q, because the file has none, and an eventual keyspace such as %s may have served them when it was written; "+
 			"only if one did, load an export of it from that time with 'meshkv import %s FILE'",
 			m.Strong, m.Prefix, m.Keyspace, display.ShellQuote(m.Strong+"/"+m.Prefix))

@@ -351,6 +351,35 @@ func TestImportFindsMovedPrefixInAnyExport(t *testing.T) {
 	}
 }
 
+func TestOldExportOfFrozenKeyspaceRestoresServedKeys(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1 other=1:0")
+		b.move(true)
+		b.run("keyspace freeze config")
+		file := b.exportAsOf(true, "--all")
+		b.run("keyspace thaw config")
+		b.write("app/a=bad:0")
+		b.run("import --all --force " + file)
+		b.want("app/a=1:1 other=1:0")
+	})
+}
+
+func TestOldExportLeadsToPrefixInAnotherKeyspace(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("app/a=1:1 other=1:0")
+		b.move(true)
+		file := b.exportAsOf(true, "--all")
+		b.move(false)
+		b.run("keyspace set newer --consul-prefix app/")
+		b.write("app/a=bad:0")
+		b.run("import --all --force "+file).expect(t, codeOK, "meshkv import consul/app/ FILE")
+		b.run("import consul/app/ --force " + file)
+		b.want("app/a=1:1 other=1:0")
+	})
+}
+
 func TestOldExportOfOtherClusterLeavesPrefixAlone(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		other, b := newConsulBed(t, bed, "other"), newConsulBed(t, bed, "host-1")
@@ -423,6 +452,7 @@ func TestImportIntoFrozenCopyLeadsToConsulKeys(t *testing.T) {
 					t.Errorf("the import advises a move, which would replace the copy: %s", res.stderr)
 				}
 				bed.meshkv("import", "--force", "config", earlier, "--addr", b.api).expect(t, codeConflict, "meshkv import consul/app/ FILE")
+				bed.meshkv("import", "--force", "config/db/", earlier, "--addr", b.api).expect(t, codeConflict, "meshkv import consul/app/db/ FILE")
 				bed.meshkv("import", "--force", "--prune", "consul/app/", strong, "--addr", b.api).expect(t, codeUsage, "load a file that has config")
 				b.run("import --force consul/app/ " + earlier)
 				b.want("app/a=1:1 other=1:0")
@@ -435,8 +465,17 @@ func TestExportOfPrefixSaysWhatItsClientCannotSee(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		admin, newClient := newSecuredConsulBed(t, bed)
 		admin.run("put consul/app/a 1")
+		admin.run("keyspace create orders --mode strong")
+		admin.run("put orders/app/a 1")
+		before := admin.now()
 		admin.move(true)
-		newClient("--read consul/app/ --read config").run("export consul/app/").expect(t, codeOK, `"partial":true`, "they are in keyspace config")
+		both := newClient("--read consul/app/ --read orders/app/ --read config")
+		both.run("export consul/app/").expect(t, codeOK, `"partial":true`, "they are in keyspace config")
+		for _, complete := range []string{"orders/app/", "consul/app/ --at " + before} {
+			if export := both.run("export " + complete).stdout; strings.Contains(export, `"partial"`) {
+				t.Errorf("the export of %s is partial: %s", complete, export)
+			}
+		}
 		newClient("--read consul/app/").run("export consul/app/").expect(t, codeOK, "cannot tell whether the export lacks")
 		newClient("--read config/db/").run("export config/db/").expect(t, codeOK, "lacks the keys' flags")
 	})

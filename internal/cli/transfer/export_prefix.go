@@ -17,7 +17,7 @@ import (
 func cutPrefix(ctx context.Context, c *bulk.Target, head *exportHeader, keys iter.Seq2[bulk.KeyState, error], past client.Past) (iter.Seq2[bulk.KeyState, error], error) {
 	head.Keyspace += "/" + c.Prefix // so that no rollback mistakes the file for the whole keyspace
 	if c.Strong != nil && c.HidesFences(ctx) {
-		if err := head.guessMoves(ctx, c); err != nil {
+		if err := head.guessMoves(ctx, c, past); err != nil {
 			return nil, err
 		}
 	}
@@ -50,19 +50,29 @@ func cutPrefix(ctx context.Context, c *bulk.Target, head *exportHeader, keys ite
 	}, nil
 }
 
-// guessMoves lists the Consul prefixes that a client sees without the fences of c: those of the
-// eventual keyspaces that it may read.
-func (h *exportHeader) guessMoves(ctx context.Context, c *bulk.Target) error {
+// guessMoves lists the moved prefixes for a client that may not read the fences of c. It sees only the
+// prefixes that its eventual keyspaces serve now, and not their strong keyspace, but c has no key under its own.
+func (h *exportHeader) guessMoves(ctx context.Context, c *bulk.Target, past client.Past) error {
 	infos, err := c.Conn.Keyspaces(ctx)
+	if err != nil {
+		return err
+	}
 	for _, info := range infos {
-		if info.ConsulPrefix != "" && consulmount.Overlaps(info.ConsulPrefix, c.Prefix) {
+		if !past.At.IsZero() || info.ConsulPrefix == "" || !consulmount.Overlaps(info.ConsulPrefix, c.Prefix) {
+			continue
+		}
+		occupied, err := c.HasKeys(ctx, max(info.ConsulPrefix, c.Prefix)) // the longer prefix
+		if err != nil {
+			return err
+		}
+		if !occupied {
 			h.Consul = append(h.Consul, describe.Mount{Keyspace: info.Name, Prefix: info.ConsulPrefix})
 		}
 	}
-	if len(h.Consul) == 0 && err == nil {
+	if len(h.Consul) == 0 {
 		c.Conn.Notef("this client may not read all of %s, so it cannot tell whether the export lacks a Consul prefix that has moved to an eventual keyspace", c.Name())
 	}
-	return err
+	return nil
 }
 
 // flagsAt returns the Consul flags that an eventual keyspace had at the time of past, or has now.

@@ -170,11 +170,7 @@ func (r *importRules) checkChangedKeys(ctx context.Context, c *bulk.Target, f *s
 	case err != nil:
 		return err
 	case s.Frozen && len(changed) > 0:
-		if m, returned, _ := describe.Returned(ctx, c); returned { // without the registry, the general advice remains
-			return fmt.Errorf(`%w: it is the copy that the Consul prefix %q has left behind; to repair Consul's keys, run "meshkv import %s FILE", and to change only the copy, run "meshkv keyspace thaw %s" first`,
-				client.ErrFrozen, m.Prefix, display.ShellQuote(m.Strong+"/"+m.Prefix), r.name)
-		}
-		return fmt.Errorf(`%w: run "meshkv keyspace thaw %s" first`, client.ErrFrozen, r.name)
+		return frozenError(ctx, c, f)
 	case s.MaxKeys > 0 && neededKeys > s.MaxKeys:
 		return fmt.Errorf(`%w: the keyspace would have %s, but allows %s; run "meshkv keyspace set %s --max-keys %d"`,
 			client.ErrFull, display.Keys(int(neededKeys)), display.Thousands(s.MaxKeys), r.name, neededKeys)
@@ -188,6 +184,20 @@ func (r *importRules) checkChangedKeys(ctx context.Context, c *bulk.Target, f *s
 		}
 		return r.check(line, &p)
 	})
+}
+
+// frozenError says how to import f although the eventual keyspace c is frozen.
+func frozenError(ctx context.Context, c *bulk.Target, f *section) error {
+	thaw := fmt.Sprintf(`run "meshkv keyspace thaw %s" first`, c.Name())
+	m, returned, _ := describe.Returned(ctx, c) // without the registry, the general advice remains
+	if !returned {
+		return fmt.Errorf("%w: %s", client.ErrFrozen, thaw)
+	}
+	advice := "to change the copy, " + thaw
+	if len(f.beside) == 0 { // a file with several keyspaces may have Consul's keys in another one
+		advice += fmt.Sprintf(`; to change Consul's keys, run "meshkv import %s FILE" instead`, display.ShellQuote(m.Strong+"/"+m.Prefix+c.Prefix))
+	}
+	return fmt.Errorf("%w: %s is a copy of the Consul prefix %q, which Consul's clients no longer read; %s", client.ErrFrozen, c.Name(), m.Prefix, advice)
 }
 
 // checkQuota rejects an import that would exceed the storage quota of a strong
