@@ -47,36 +47,62 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 	if wasMounted && then.Prefix == prefix {
 		return nil
 	}
+	mayHaveServed := false
 	for _, s := range f {
 		if s.Mode != client.StrongMode {
 			continue
 		}
-		fences, err := fencesOf(ctx, t.Conn, s)
-		if errors.Is(err, client.ErrJoining) || err != nil && !errors.Is(err, client.ErrNotFound) && !errors.Is(err, client.ErrNeedsStrong) {
+		now := consulmount.Mount{Keyspace: t.Name(), Strong: s.Name, Prefix: prefix}
+		possible, err := possibleMovesOf(ctx, t.Conn, s, now)
+		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(fences, func(f bulk.Fence) bool { return f.Keyspace == t.Name() }); i >= 0 {
-			now := fences[i].Mount(s.Name)
-			if served, err := mayHaveServed(ctx, t.Conn, s, now); served || err != nil {
-				return err
-			}
-			return r.adopt(f, s, now)
+		if slices.ContainsFunc(possible, isAt(now)) {
+			mayHaveServed = true
+			continue
 		}
+		switch mounted, err := isMounted(ctx, t.Conn, s, now); {
+		case err != nil:
+			return err
+		case mounted:
+			return r.adopt(f, s, now, possible)
+		}
+	}
+	if mayHaveServed && r.saved.Settings.Frozen {
+		t.Conn.Notef("warning: %s was frozen when the file was written; if the Consul prefix %q had moved back then, the file has only an old copy of its keys, and may bring back deleted ones",
+			t.Name(), prefix)
 	}
 	return nil
 }
 
-// mayHaveServed reports whether m is among the possible moves of the saved keyspace strong.
-func mayHaveServed(ctx context.Context, c *bulk.Conn, strong *Saved, m consulmount.Mount) (bool, error) {
-	if !strong.lacksMoves() {
+// possibleMovesOf is like [Saved.PossibleMoves]. If the command does not write the strong keyspace s,
+// it must work without the servers, and so considers only the file and the mount now.
+func possibleMovesOf(ctx context.Context, c *bulk.Conn, s *Saved, now consulmount.Mount) ([]describe.Mount, error) {
+	if !s.lacksMoves() {
+		return nil, nil
+	}
+	if !s.Selected {
+		return s.emptyAmong([]describe.Mount{{Keyspace: now.Keyspace, Strong: now.Strong, Prefix: now.Prefix}})
+	}
+	t, err := c.Open(ctx, s.Name)
+	if err != nil {
+		return nil, err
+	}
+	return s.PossibleMoves(ctx, t)
+}
+
+// isMounted reports whether the prefix that m.Keyspace serves is one of the strong keyspace s.
+func isMounted(ctx context.Context, c *bulk.Conn, s *Saved, m consulmount.Mount) (bool, error) {
+	if !s.Selected { // the registry needs no server, whereas an agent may have no replica of the fences
+		if strong, err := describe.StrongOf(ctx, c, m.Keyspace); strong != "" || err != nil {
+			return strong == s.Name, err
+		}
+	}
+	fences, err := fencesOf(ctx, c, s)
+	if !errors.Is(err, client.ErrJoining) && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong)) {
 		return false, nil
 	}
-	t, err := c.Open(ctx, strong.Name)
-	if err != nil {
-		return false, err
-	}
-	possible, err := strong.PossibleMoves(ctx, t)
-	return slices.ContainsFunc(possible, isAt(m)), err
+	return slices.ContainsFunc(fences, func(f bulk.Fence) bool { return f.Keyspace == m.Keyspace }), err
 }
 
 // warnOfUnserved warns that Consul's clients do not see the repair of a keyspace that has served them.
@@ -128,11 +154,12 @@ func (f File) mountOf(eventual *Saved) (describe.Mount, bool) {
 }
 
 // adopt adds the keys that the saved keyspace strong had under the prefix that the target serves now.
-func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
+// The file may lack those of the possible moves.
+func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount, possible []describe.Mount) error {
 	t := r.target
 	t.Conn.Notef("%s: includes the keys that were saved as %s/%s, because it serves that Consul prefix now", t.Name(), now.Strong, now.Prefix)
 	view, absent := f.view(strong, strong.moved())
-	for _, m := range absent {
+	for _, m := range slices.Concat(absent, possible) {
 		if consulmount.Overlaps(m.Prefix, now.Prefix) { // strong's own route reports it
 			r.omitted = append(r.omitted, m.Prefix[min(len(m.Prefix), len(now.Prefix)):])
 		}

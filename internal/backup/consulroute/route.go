@@ -44,7 +44,7 @@ func (s *Saved) lacksMoves() bool { return !s.ExportedAt.IsZero() && s.Consul ==
 
 // PossibleMoves returns the prefixes of the strong keyspace t that the file may omit without naming
 // them. Even the history cannot prove that it does, because the file may come from another cluster.
-func (s *Saved) PossibleMoves(ctx context.Context, t *bulk.Target) (possible []describe.Mount, err error) {
+func (s *Saved) PossibleMoves(ctx context.Context, t *bulk.Target) ([]describe.Mount, error) {
 	if t.Strong == nil || !s.lacksMoves() {
 		return nil, nil
 	}
@@ -52,23 +52,21 @@ func (s *Saved) PossibleMoves(ctx context.Context, t *bulk.Target) (possible []d
 	if err != nil {
 		return nil, err
 	}
+	return s.emptyAmong(mounts)
+}
+
+// emptyAmong returns the mounts under whose prefix s has no key.
+func (s *Saved) emptyAmong(mounts []describe.Mount) (empty []describe.Mount, err error) {
 	for _, m := range mounts {
-		occupied, err := s.hasKeys(m.Prefix)
+		occupied, err := HasPrefix(s.Keys, m.Prefix)
 		if err != nil {
 			return nil, err
 		}
 		if !occupied {
-			possible = append(possible, m)
+			empty = append(empty, m)
 		}
 	}
-	return possible, nil
-}
-
-func (s *Saved) hasKeys(prefix string) (bool, error) {
-	for _, err := range filter(s.Keys, func(k *bulk.KeyState) bool { return strings.HasPrefix(k.Key, prefix) }) {
-		return err == nil, err
-	}
-	return false, nil
+	return empty, nil
 }
 
 // moved returns the prefixes that had left a strong keyspace.

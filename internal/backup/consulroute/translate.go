@@ -26,6 +26,14 @@ func filter(keys Keys, keep func(k *bulk.KeyState) bool) Keys {
 	}
 }
 
+// HasPrefix reports whether any of the keys has the prefix.
+func HasPrefix(keys Keys, prefix string) (bool, error) {
+	for k, err := range filter(keys, func(k *bulk.KeyState) bool { return k.Key >= prefix }) {
+		return err == nil && strings.HasPrefix(k.Key, prefix), err
+	}
+	return false, nil
+}
+
 // union yields the keys of both sequences. If both have a key, it yields that of winner.
 func union(winner, other Keys) Keys {
 	return func(yield func(bulk.KeyState, error) bool) {

@@ -48,20 +48,25 @@ func MovedWithoutFence(ctx context.Context, t *bulk.Target) (mounts []Mount, err
 	return mounts, nil
 }
 
-// Served returns the mount of an eventual keyspace, if it has one. Only the registry can name the
-// strong keyspace without a server, and only administrators may read the registry.
+// Served returns the mount of an eventual keyspace, if it has one.
 func Served(ctx context.Context, c *bulk.Conn, info *client.KeyspaceInfo) ([]Mount, error) {
 	if info.ConsulPrefix == "" {
 		return nil, nil
 	}
-	mount := Mount{Keyspace: info.Name, Prefix: info.ConsulPrefix}
-	recorded, err := recordedMounts(ctx, c, info.Name)
+	strong, err := StrongOf(ctx, c, info.Name)
+	return []Mount{{Keyspace: info.Name, Strong: strong, Prefix: info.ConsulPrefix}}, err
+}
+
+// StrongOf returns the strong keyspace whose prefix an eventual keyspace serves. It reads the registry,
+// which needs no server, and so returns "" to a client that is not an administrator.
+func StrongOf(ctx context.Context, c *bulk.Conn, eventual string) (string, error) {
+	recorded, err := recordedMounts(ctx, c, eventual)
 	for _, m := range recorded {
-		if m.Keyspace == info.Name && m.Routes() {
-			mount.Strong = m.Strong
+		if m.Keyspace == eventual && m.Routes() {
+			return m.Strong, nil
 		}
 	}
-	return []Mount{mount}, err
+	return "", err
 }
 
 // Returned returns the mount of which the keyspace t is the frozen copy. It returns false for any

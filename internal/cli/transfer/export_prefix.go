@@ -8,6 +8,7 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
+	"github.com/meshkv/meshkv/internal/backup/consulroute"
 	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
 )
@@ -17,7 +18,7 @@ import (
 func cutPrefix(ctx context.Context, c *bulk.Target, head *exportHeader, keys iter.Seq2[bulk.KeyState, error], past client.Past) (iter.Seq2[bulk.KeyState, error], error) {
 	head.Keyspace += "/" + c.Prefix // so that no rollback mistakes the file for the whole keyspace
 	if c.Strong != nil && c.HidesFences(ctx) {
-		if err := head.guessMoves(ctx, c, past); err != nil {
+		if err := head.guessMoves(ctx, c, keys); err != nil {
 			return nil, err
 		}
 	}
@@ -51,17 +52,17 @@ func cutPrefix(ctx context.Context, c *bulk.Target, head *exportHeader, keys ite
 }
 
 // guessMoves lists the moved prefixes for a client that may not read the fences of c. It sees only the
-// prefixes that its eventual keyspaces serve now, and not their strong keyspace, but c has no key under its own.
-func (h *exportHeader) guessMoves(ctx context.Context, c *bulk.Target, past client.Past) error {
+// prefixes that its eventual keyspaces serve now, and not their strong keyspace, but the exported keys include none under a prefix of c.
+func (h *exportHeader) guessMoves(ctx context.Context, c *bulk.Target, keys consulroute.Keys) error {
 	infos, err := c.Conn.Keyspaces(ctx)
 	if err != nil {
 		return err
 	}
 	for _, info := range infos {
-		if !past.At.IsZero() || info.ConsulPrefix == "" || !consulmount.Overlaps(info.ConsulPrefix, c.Prefix) {
+		if info.ConsulPrefix == "" || !consulmount.Overlaps(info.ConsulPrefix, c.Prefix) {
 			continue
 		}
-		occupied, err := c.HasKeys(ctx, max(info.ConsulPrefix, c.Prefix)) // the longer prefix
+		occupied, err := consulroute.HasPrefix(keys, max(info.ConsulPrefix, c.Prefix)) // the longer prefix
 		if err != nil {
 			return err
 		}

@@ -29,7 +29,8 @@ func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input,
 	case e.header.Keyspace == c.Name():
 		for _, m := range mounts {
 			if m.Strong == c.Name() && strings.HasPrefix(c.Prefix, m.Prefix) {
-				return usererr.Usagef("the export of %s has no keys under %q, because keyspace %s has served them; load a file that has %[3]s with 'meshkv import %s FILE'",
+				return usererr.Usagef("the export of %s has no keys under %q, because keyspace %s has served them; load a file that has %[3]s with 'meshkv import %s FILE', "+
+					"or, if another keyspace served them when the file was written, an export of only that one",
 					m.Strong, m.Prefix, display.Printable(m.Keyspace), display.ShellQuote(m.Strong+"/"+m.Prefix))
 			}
 		}
