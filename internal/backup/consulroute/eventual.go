@@ -109,18 +109,46 @@ func isMounted(ctx context.Context, c *bulk.Conn, s *Saved, m consulmount.Mount)
 func (r *Route) warnOfUnserved(ctx context.Context, f File, m describe.Mount, wasMounted bool) (err error) {
 	t := r.target
 	if !wasMounted && r.saved.lacksMoves() {
-		m, wasMounted, err = describe.Returned(ctx, t)
+		m, wasMounted, err = describe.ReturnedSince(ctx, t, r.saved.ExportedAt)
 	}
-	if strong := f.find(m.Strong); !wasMounted || strong != nil && strong.Selected {
+	strong := f.find(m.Strong)
+	if !wasMounted || strong != nil && strong.Selected {
 		return err
 	}
-	strong := cmp.Or(m.Strong, "STRONG")
-	advice := fmt.Sprintf("to copy its keys to where Consul's clients read them, run 'meshkv export %s > COPY && meshkv import %s COPY'", t.Name(), display.ShellQuote(strong+"/"+m.Prefix))
-	if !t.Settings.Frozen { // a move would replace a frozen copy with Consul's current keys
-		advice += fmt.Sprintf(", or to move the prefix, run '%s'", consulmount.MoveCommand(t.Name(), strong, m.Prefix))
+	m.Strong = cmp.Or(m.Strong, "STRONG")
+	advice, err := r.adviseRepair(m, strong)
+	if err != nil {
+		return err
+	}
+	occupied, err := t.HasKeys(ctx, "")
+	if err != nil {
+		return err
+	}
+	if !occupied && !t.Settings.Frozen { // a move would serve the keys of an old copy too, or replace a frozen one
+		advice += fmt.Sprintf("; or to move the prefix, run '%s'", consulmount.MoveCommand(t.Name(), m.Strong, m.Prefix))
 	}
 	t.Conn.Notef("warning: %s does not serve the Consul keys under %q here, although it did before; %s", t.Name(), m.Prefix, advice)
 	return nil
+}
+
+// adviseRepair says how to write the file's keys under the prefix of m. They must come from the file,
+// because the target may also have an old copy of other keys. strong is nil if the file lacks m.Strong.
+func (r *Route) adviseRepair(m describe.Mount, strong *Saved) (advice string, err error) {
+	const goal, note = "to write the file's keys to where Consul's clients read them", ", which covers the other keys of that keyspace too"
+	operand, isExport := display.ShellQuote(m.Strong+"/"+m.Prefix), !r.saved.ExportedAt.IsZero()
+	inStrong := false // the prefix had not moved when the file was written
+	if isExport && strong != nil {
+		inStrong, err = HasPrefix(strong.Keys, m.Prefix)
+	}
+	switch {
+	case inStrong:
+		return fmt.Sprintf("%s, run 'meshkv import %s FILE'%s", goal, m.Strong, note), err
+	case isExport:
+		return fmt.Sprintf("%s, run 'meshkv import %s FILE'", goal, operand), err
+	case strong != nil:
+		return fmt.Sprintf("%s, repeat the command with --keyspaces %s%s", goal, m.Strong, note), nil
+	}
+	return fmt.Sprintf("to overwrite Consul's keys with the saved ones, repeat the command with --keyspaces %s --as NAME, and run 'meshkv export NAME > COPY && meshkv import %s COPY'", m.Keyspace, operand), nil
 }
 
 // fencesOf returns the fences that the strong keyspace of s has, or would get if it is absent. It needs

@@ -30,6 +30,9 @@ func (r *Route) openStrong(ctx context.Context, f File, dryRun bool) (err error)
 	for _, m := range possible {
 		r.omitPossible(ctx, f, m)
 	}
+	if len(possible) == 0 && len(r.fences) == 0 {
+		r.warnOfUnnamedMoves(f)
+	}
 	var returned []describe.Mount // the prefixes that are no longer where the file has them
 	for _, m := range r.saved.moved() {
 		eventual := f.find(m.Keyspace)
@@ -79,6 +82,16 @@ func (r *Route) noteUnselected(ctx context.Context, m describe.Mount) {
 		return
 	}
 	c.Notef("%s: skipped the keys under %q, because they are in the eventual keyspace %s; restore that keyspace too", m.Strong, m.Prefix, m.Keyspace)
+}
+
+// warnOfUnnamedMoves warns about a file that may have Consul keys in an eventual keyspace without saying
+// so. It is for a cluster that knows of no such move, and may not be the one that has written the file.
+func (r *Route) warnOfUnnamedMoves(f File) {
+	s := r.saved
+	if s.Name == consulmount.DefaultStrong && s.lacksMoves() && slices.ContainsFunc(f, func(other *Saved) bool { return other.Mode != client.StrongMode }) {
+		r.target.Conn.Notef("%s: an export by version 0.5 does not say whether a Consul prefix had moved to an eventual keyspace; if one had, Consul's clients see its keys only after '%s'",
+			s.Name, consulmount.MoveCommand("KS", s.Name, "PREFIX/"))
+	}
 }
 
 // omitPossible leaves a prefix alone that may have been in an eventual keyspace when the file was written.

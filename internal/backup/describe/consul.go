@@ -84,6 +84,26 @@ func Returned(ctx context.Context, t *bulk.Target) (mount Mount, ok bool, err er
 	return Mount{}, false, err
 }
 
+// ReturnedSince is like [Returned], but also finds a prefix whose copy has been thawed, if the prefix
+// has moved back after since.
+func ReturnedSince(ctx context.Context, t *bulk.Target, since time.Time) (mount Mount, ok bool, err error) {
+	if mount, ok, err = Returned(ctx, t); ok || err != nil {
+		return mount, ok, err
+	}
+	type link struct {
+		Origin string    `json:"origin"`
+		Prefix string    `json:"prefix"`
+		At     time.Time `json:"at"`
+	}
+	links, err := readRegistry[link](ctx, t.Conn, consulmount.LinkKey+t.Name()+"/")
+	links = slices.DeleteFunc(links, func(l link) bool { return l.Prefix == "" || !l.At.After(since) })
+	if len(links) == 0 {
+		return Mount{}, false, err
+	}
+	first := slices.MinFunc(links, func(a, b link) int { return a.At.Compare(b.At) })
+	return Mount{Keyspace: t.Name(), Strong: first.Origin, Prefix: first.Prefix}, true, nil
+}
+
 // InheritedFences returns the fences that an absent strong keyspace would get at its creation. A client
 // that may not read the registry gets none.
 func InheritedFences(ctx context.Context, c *bulk.Conn, strong string) (fences bulk.Fences, err error) {
@@ -98,21 +118,26 @@ func InheritedFences(ctx context.Context, c *bulk.Conn, strong string) (fences b
 
 // recordedMounts returns the registry's mounts, in any state, of the keyspaces whose names start
 // with prefix. A client that may not read them gets none.
-func recordedMounts(ctx context.Context, c *bulk.Conn, prefix string) (mounts []consulmount.Mount, err error) {
-	for e, err := range client.NewKeyspace(c, consulmount.Registry).List(ctx, consulmount.MountKey+prefix, nil) {
+func recordedMounts(ctx context.Context, c *bulk.Conn, prefix string) ([]consulmount.Mount, error) {
+	return readRegistry[consulmount.Mount](ctx, c, consulmount.MountKey+prefix)
+}
+
+// readRegistry returns the records whose keys start with prefix, or none if the client may not read them.
+func readRegistry[T any](ctx context.Context, c *bulk.Conn, prefix string) (records []T, err error) {
+	for e, err := range client.NewKeyspace(c, consulmount.Registry).List(ctx, prefix, nil) {
 		if errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrNotFound) {
 			break
 		}
-		var m consulmount.Mount
+		var record T
 		if err == nil {
-			err = json.Unmarshal(e.Value, &m)
+			err = json.Unmarshal(e.Value, &record)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the Consul prefix: %w", err)
 		}
-		mounts = append(mounts, m)
+		records = append(records, record)
 	}
-	return mounts, nil
+	return records, nil
 }
 
 // CheckUnmoved fails if a Consul prefix has moved to an eventual keyspace since the node listed all

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -224,6 +225,7 @@ func TestTransferSaysWhereConsulKeysAre(t *testing.T) {
 		before := b.exportAsOf(false, "consul")
 		b.run("import consul/app/ --dry-run "+before).expect(t, codeOK, "a prefix does not select keys")
 		b.move(true)
+		bed.meshkv("import", "consul/app/", before, "--prune", "--addr", b.api).expect(t, codeConflict, "meshkv import consul FILE")
 		b.run("export consul").expect(t, codeOK, `lacks the keys under "app/"`)
 		file, strong, all := b.exportAsOf(false, "config"), b.exportAsOf(false, "consul"), b.exportAsOf(false, "--all")
 		b.move(false)
@@ -231,8 +233,8 @@ func TestTransferSaysWhereConsulKeysAre(t *testing.T) {
 			bed.meshkv("import", prefix, export, "--prune", "--addr", b.api).expect(t, codeUsage, "load a file that has config with 'meshkv import consul/app/ FILE'")
 		}
 		b.write("app/a")
-		b.run("import config "+file).expect(t, codeOK, "meshkv export config > COPY && meshkv import consul/app/ COPY")
-		b.run("import consul/app/ " + b.exportAsOf(false, "config"))
+		b.run("import config "+file).expect(t, codeOK, "meshkv import consul/app/ FILE")
+		b.run("import consul/app/ " + file)
 		b.want("app/a=1:1 other=1:0")
 	})
 }
@@ -251,7 +253,7 @@ func TestImportIntoFrozenCopyLeadsToConsulKeys(t *testing.T) {
 				b.write("app/a=bad:0")
 
 				res := b.run("import --force config " + equal)
-				res.expect(t, codeOK, "meshkv import consul/app/ COPY")
+				res.expect(t, codeOK, "meshkv import consul/app/ FILE")
 				if strings.Contains(res.stderr, "--consul-prefix") {
 					t.Errorf("the import advises a move, which would replace the copy: %s", res.stderr)
 				}
@@ -263,6 +265,74 @@ func TestImportIntoFrozenCopyLeadsToConsulKeys(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The advice must not spread the stale keys of the copy that a move back has left.
+func TestRepairOfCopyLeadsToSavedKeysOnly(t *testing.T) {
+	for _, c := range []struct{ save, repair, advice, follow string }{
+		{"backup FILE", "restore FILE --keyspaces config --wins missing", "with --keyspaces consul", "restore FILE --keyspaces consul --wins missing"},
+		{"backup FILE --keyspaces config", "restore FILE --wins missing", "with --keyspaces config --as NAME, and run 'meshkv export NAME > COPY && meshkv import consul/app/ COPY'", ""},
+		{"config", "import config FILE --force", "run 'meshkv import consul/app/ FILE'", "import consul/app/ FILE --force"},
+		{"--all", "import config FILE --force", "run 'meshkv import consul/app/ FILE'", "import consul/app/ FILE --force"},
+	} {
+		t.Run(c.save, func(t *testing.T) {
+			runTestbed(t, func(t *testing.T, bed *testbed) {
+				b, file := newConsulBed(t, bed, "host-1"), filepath.Join(t.TempDir(), "backup")
+				run := func(command string) result { return b.run(strings.Replace(command, "FILE", file, 1)) }
+				b.write("app/a=good:1")
+				b.move(true)
+				if strings.HasPrefix(c.save, "backup") {
+					run(c.save)
+				} else {
+					file = b.exportAsOf(true, c.save)
+				}
+				b.write("app/gone=1:0 app/password=old:0")
+				b.move(false)
+				b.write("app/a app/gone app/password=new:0")
+				b.run("keyspace thaw config")
+
+				res := run(c.repair)
+				res.expect(t, codeOK, c.advice)
+				if strings.Contains(res.stderr, "--consul-prefix") {
+					t.Errorf("the command advises a move, which would serve the stale keys: %s", res.stderr)
+				}
+				if c.follow != "" {
+					run(c.follow)
+				} else {
+					run(c.repair + " --keyspaces config --as saved")
+					b.run("import consul/app/ " + b.exportAsOf(false, "saved"))
+				}
+				b.want("app/a=good:1 app/password=new:0")
+
+				if res := b.run("import config " + b.exportAsOf(false, "config")); strings.Contains(res.stderr, "warning") {
+					t.Errorf("the import of a later export warns: %s", res.stderr)
+				}
+			})
+		})
+	}
+}
+
+func TestOldExportFromBeforeMoveLeadsToStrongKeyspace(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.run("put config/native 1")
+		b.write("app/a=1:1")
+		file := b.exportAsOf(true, "--all")
+		b.move(true)
+		b.move(false)
+		b.run("import config --force "+file).expect(t, codeOK, "run 'meshkv import consul FILE'")
+	})
+}
+
+func TestOldExportInNewClusterLeadsToMove(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		old, b := newConsulBed(t, bed, "old"), newConsulBed(t, bed, "new")
+		old.write("app/a=1:0 other=1:0")
+		old.move(true)
+		b.run("import --all --force "+old.exportAsOf(true, "--all")).expect(t, codeOK, "meshkv keyspace set KS --consul-prefix PREFIX/")
+		b.move(true)
+		b.want("app/a=1:0 other=1:0")
+	})
 }
 
 func TestExportOfPrefixSaysWhatItsClientCannotSee(t *testing.T) {

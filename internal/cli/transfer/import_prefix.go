@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/backup/bulk"
 	"github.com/meshkv/meshkv/internal/backup/describe"
 	"github.com/meshkv/meshkv/internal/base/usererr"
@@ -33,6 +34,14 @@ func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input,
 					"or, if another keyspace served them when the file was written, an export of only that one",
 					m.Strong, m.Prefix, display.Printable(m.Keyspace), display.ShellQuote(m.Strong+"/"+m.Prefix))
 			}
+		}
+		fences, err := c.Fences(ctx, 0)
+		if err != nil {
+			return err
+		}
+		if fences.Protect(c.Prefix) { // elsewhere, version 0.5 accepts the command
+			return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("the file is an export of all of %s, and a prefix does not select keys, so nothing was changed; "+
+				"to load its keys, including those under %q, run 'meshkv import %[1]s FILE'", c.Name(), c.Prefix)}
 		}
 		c.Conn.Notef("warning: the file is an export of all of %s, and %q is prepended to each of its keys; a prefix does not select keys", c.Name(), c.Prefix)
 	}

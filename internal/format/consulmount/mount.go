@@ -19,6 +19,9 @@ import (
 const (
 	Registry = "_keyspaces"
 	MountKey = Registry + "/consul/"
+	// LinkKey, followed by the name of a keyspace and a slash, starts the keys of the records that say
+	// where its values were copied from. A thaw replaces a returned mount with such a record.
+	LinkKey = Registry + "/links/"
 )
 
 // A Mount says that the Consul key Prefix+X is the key X of an eventual keyspace.

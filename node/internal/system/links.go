@@ -9,16 +9,15 @@ import (
 
 	"github.com/meshkv/meshkv/client"
 	"github.com/meshkv/meshkv/internal/format/consulmount"
-	"github.com/meshkv/meshkv/node/holdings"
 )
 
 // linksPrefix starts the key of a link. Older versions read the key as a setting of the registry
 // itself, which they never look up.
-const linksPrefix = holdings.Catalog + "/links/"
+const linksPrefix = consulmount.LinkKey
 
 // A Link records that values were copied between the key X of the keyspace Copy and the key Prefix+X of
 // the keyspace Origin, so that an erasure in one keyspace can name the other. It outlives both keyspaces,
-// like their entries in the registry.
+// like their entries in the registry. Package describe reads the fields origin, prefix and at.
 type Link struct {
 	Origin string `json:"origin"`
 	Prefix string `json:"prefix,omitempty"` // a prefix of Consul's keys; empty if Copy was restored from Origin
