@@ -65,7 +65,8 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 		case err != nil:
 			return err
 		case mounted:
-			return r.adopt(f, s, now, possible)
+			r.keepsUnsaved = slices.ContainsFunc(possible, func(m describe.Mount) bool { return consulmount.Overlaps(m.Prefix, prefix) })
+			return r.adopt(f, s, now)
 		}
 	}
 	if mayHaveServed && r.saved.Settings.Frozen {
@@ -99,26 +100,37 @@ func isMounted(ctx context.Context, c *bulk.Conn, s *Saved, m consulmount.Mount)
 		}
 	}
 	fences, err := fencesOf(ctx, c, s)
-	if !errors.Is(err, client.ErrJoining) && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong)) {
+	switch {
+	case !s.Selected && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoQuorum)):
+		c.Notef("warning: the servers of %s cannot be reached, so the command assumes that %s serves a prefix of keyspace %s", s.Name, m.Keyspace, consulmount.DefaultStrong)
+		return s.Name == consulmount.DefaultStrong, nil
+	case !errors.Is(err, client.ErrJoining) && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong)):
 		return false, nil
 	}
 	return slices.ContainsFunc(fences, func(f bulk.Fence) bool { return f.Keyspace == m.Keyspace }), err
 }
 
 // warnOfUnserved warns that Consul's clients do not see the repair of a keyspace that has served them.
-func (r *Route) warnOfUnserved(ctx context.Context, f File, m describe.Mount, wasMounted bool) (err error) {
-	t := r.target
-	if !wasMounted && r.saved.lacksMoves() {
-		m, wasMounted, err = describe.ReturnedSince(ctx, t, r.saved.ExportedAt)
+// Its advice takes the keys from the file, because the keyspace may also have an old copy of others.
+func (r *Route) warnOfUnserved(ctx context.Context, f File, m describe.Mount, named bool) (err error) {
+	t, served := r.target, named
+	if !named && r.saved.lacksMoves() {
+		m, served, err = describe.ReturnedSince(ctx, t, r.saved.ExportedAt)
 	}
 	strong := f.find(m.Strong)
-	if !wasMounted || strong != nil && strong.Selected {
+	if !served || strong != nil && strong.Selected {
 		return err
 	}
 	m.Strong = cmp.Or(m.Strong, "STRONG")
-	advice, err := r.adviseRepair(m, strong)
-	if err != nil {
-		return err
+	operand := display.ShellQuote(m.Strong + "/" + m.Prefix)
+	var advice string
+	switch {
+	case r.saved.ExportedAt.IsZero():
+		advice = fmt.Sprintf("to overwrite Consul's keys with the saved ones, run 'meshkv restore FILE --keyspaces %s --as NAME', and then 'meshkv export NAME > COPY && meshkv import %s COPY'", t.Name(), operand)
+	case named || strong == nil:
+		advice = fmt.Sprintf("to overwrite Consul's keys with the saved ones, run 'meshkv import %s FILE'", operand)
+	default: // only the route of the strong keyspace finds out which section has the keys
+		advice = fmt.Sprintf("to see what the file has for Consul's clients, run 'meshkv import %s FILE --dry-run'", m.Strong)
 	}
 	occupied, err := t.HasKeys(ctx, "")
 	if err != nil {
@@ -129,26 +141,6 @@ func (r *Route) warnOfUnserved(ctx context.Context, f File, m describe.Mount, wa
 	}
 	t.Conn.Notef("warning: %s does not serve the Consul keys under %q here, although it did before; %s", t.Name(), m.Prefix, advice)
 	return nil
-}
-
-// adviseRepair says how to write the file's keys under the prefix of m. They must come from the file,
-// because the target may also have an old copy of other keys. strong is nil if the file lacks m.Strong.
-func (r *Route) adviseRepair(m describe.Mount, strong *Saved) (advice string, err error) {
-	const goal, note = "to write the file's keys to where Consul's clients read them", ", which covers the other keys of that keyspace too"
-	operand, isExport := display.ShellQuote(m.Strong+"/"+m.Prefix), !r.saved.ExportedAt.IsZero()
-	inStrong := false // the prefix had not moved when the file was written
-	if isExport && strong != nil {
-		inStrong, err = HasPrefix(strong.Keys, m.Prefix)
-	}
-	switch {
-	case inStrong:
-		return fmt.Sprintf("%s, run 'meshkv import %s FILE'%s", goal, m.Strong, note), err
-	case isExport:
-		return fmt.Sprintf("%s, run 'meshkv import %s FILE'", goal, operand), err
-	case strong != nil:
-		return fmt.Sprintf("%s, repeat the command with --keyspaces %s%s", goal, m.Strong, note), nil
-	}
-	return fmt.Sprintf("to overwrite Consul's keys with the saved ones, repeat the command with --keyspaces %s --as NAME, and run 'meshkv export NAME > COPY && meshkv import %s COPY'", m.Keyspace, operand), nil
 }
 
 // fencesOf returns the fences that the strong keyspace of s has, or would get if it is absent. It needs
@@ -182,12 +174,11 @@ func (f File) mountOf(eventual *Saved) (describe.Mount, bool) {
 }
 
 // adopt adds the keys that the saved keyspace strong had under the prefix that the target serves now.
-// The file may lack those of the possible moves.
-func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount, possible []describe.Mount) error {
+func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 	t := r.target
 	t.Conn.Notef("%s: includes the keys that were saved as %s/%s, because it serves that Consul prefix now", t.Name(), now.Strong, now.Prefix)
 	view, absent := f.view(strong, strong.moved())
-	for _, m := range slices.Concat(absent, possible) {
+	for _, m := range absent {
 		if consulmount.Overlaps(m.Prefix, now.Prefix) { // strong's own route reports it
 			r.omitted = append(r.omitted, m.Prefix[min(len(m.Prefix), len(now.Prefix)):])
 		}

@@ -133,6 +133,8 @@ type Route struct {
 	omitted []string
 	// stale are the keys that stay as they are, because the file has only an old copy.
 	stale map[string]bool
+	// keepsUnsaved is true if no Consul key is deleted, because the file may have them in another keyspace.
+	keepsUnsaved bool
 	// followed are the mounts to whose eventual keyspaces Run writes keys of the strong one.
 	followed []consulmount.Mount
 }
@@ -160,6 +162,9 @@ func (r *Route) Run(ctx context.Context, m *bulk.Merger, have Keys) error {
 	stays := func(k *bulk.KeyState) bool {
 		omitted := slices.ContainsFunc(r.omitted, func(prefix string) bool { return strings.HasPrefix(k.Key, prefix) })
 		return !omitted && !r.stale[k.Key] && !r.fences.Protect(k.Key)
+	}
+	if r.keepsUnsaved {
+		have = withoutUnsaved(have, r.want)
 	}
 	return m.Run(ctx, filter(have, stays), r.target.Storable(filter(r.want, stays)), r.saved.Count)
 }

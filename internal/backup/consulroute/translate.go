@@ -52,6 +52,21 @@ func union(winner, other Keys) Keys {
 	}
 }
 
+// withoutUnsaved yields the keys of have, except for the Consul keys that saved lacks.
+func withoutUnsaved(have, saved Keys) Keys {
+	return func(yield func(bulk.KeyState, error) bool) {
+		for both, err := range bulk.Join(have, saved, func(k *bulk.KeyState) string { return k.Key }) {
+			if err != nil {
+				yield(bulk.KeyState{}, err)
+				return
+			}
+			if both[0] != nil && (both[1] != nil || !isConsulKey(both[0])) && !yield(*both[0], nil) {
+				return
+			}
+		}
+	}
+}
+
 // isConsulKey reports whether Consul's clients see a key of a mounted keyspace.
 func isConsulKey(k *bulk.KeyState) bool {
 	return k.Kind == client.TypeRegister && (k.Key == consulmount.FolderKey || !strings.HasPrefix(k.Key, consulmount.Reserved))

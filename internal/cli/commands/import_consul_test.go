@@ -155,6 +155,29 @@ func TestImportOfServingKeyspaceNeedsNoServer(t *testing.T) {
 	})
 }
 
+func TestImportByRestrictedClientNeedsNoServer(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		server := bed.newAgent("host-1").withFlags("--init").start()
+		admin := &consulBed{testbed: bed, t: t, api: server.socket()}
+		admin.run("keyspace create accounts --mode strong")
+		admin.run("keyspace create consul --mode strong")
+		admin.run("put consul/app/a saved")
+		admin.run("put config/native 1")
+		file := admin.exportAsOf(false, "--all")
+		admin.move(true)
+		admin.run("put config/a bad")
+		token := strings.TrimSpace(admin.run("token repairs -o raw --read * --write config").stdout)
+		agent := bed.newAgent("host-2", server.joinLine()).start()
+		restricted := &consulBed{testbed: bed, t: t, api: "https://" + agent.http, env: map[string]string{accessTokenEnv: token}}
+		bed.meshkv("keyspace", "join", "config", "--addr", agent.socket()).expect(t, codeOK, "")
+		admin.now()
+		server.kill()
+		admin.now()
+		restricted.run("import config "+file).expect(t, codeOK, "assumes that config serves a prefix of keyspace consul")
+		restricted.run("get config/a").expect(t, codeOK, "saved")
+	})
+}
+
 func TestPruneByOldExportKeepsPrefixInAnotherKeyspace(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		b := newConsulBed(t, bed, "host-1")
@@ -164,7 +187,7 @@ func TestPruneByOldExportKeepsPrefixInAnotherKeyspace(t *testing.T) {
 		file := b.exportAsOf(true, "--all")
 		b.move(false)
 		b.run("keyspace set newer --consul-prefix app/")
-		b.write("app/a=live:0")
+		b.write("app/a=live:0 app/native=bad:0")
 		b.run("import --all --prune --force "+file).expect(t, codeOK, `skipped the keys under "app/"`)
 		b.want("app/a=live:0 app/native=1:0 other=1:0")
 	})
@@ -270,10 +293,10 @@ func TestImportIntoFrozenCopyLeadsToConsulKeys(t *testing.T) {
 // The advice must not spread the stale keys of the copy that a move back has left.
 func TestRepairOfCopyLeadsToSavedKeysOnly(t *testing.T) {
 	for _, c := range []struct{ save, repair, advice, follow string }{
-		{"backup FILE", "restore FILE --keyspaces config --wins missing", "with --keyspaces consul", "restore FILE --keyspaces consul --wins missing"},
-		{"backup FILE --keyspaces config", "restore FILE --wins missing", "with --keyspaces config --as NAME, and run 'meshkv export NAME > COPY && meshkv import consul/app/ COPY'", ""},
+		{"backup FILE", "restore FILE --keyspaces config --wins missing",
+			"'meshkv restore FILE --keyspaces config --as NAME', and then 'meshkv export NAME > COPY && meshkv import consul/app/ COPY'", ""},
 		{"config", "import config FILE --force", "run 'meshkv import consul/app/ FILE'", "import consul/app/ FILE --force"},
-		{"--all", "import config FILE --force", "run 'meshkv import consul/app/ FILE'", "import consul/app/ FILE --force"},
+		{"--all", "import config FILE --force", "run 'meshkv import consul FILE --dry-run'", "import consul/app/ FILE --force"},
 	} {
 		t.Run(c.save, func(t *testing.T) {
 			runTestbed(t, func(t *testing.T, bed *testbed) {
@@ -296,10 +319,13 @@ func TestRepairOfCopyLeadsToSavedKeysOnly(t *testing.T) {
 				if strings.Contains(res.stderr, "--consul-prefix") {
 					t.Errorf("the command advises a move, which would serve the stale keys: %s", res.stderr)
 				}
+				if c.save == "--all" {
+					run("import consul FILE --dry-run --force").expect(t, codeOK, "meshkv import consul/app/ FILE")
+				}
 				if c.follow != "" {
 					run(c.follow)
 				} else {
-					run(c.repair + " --keyspaces config --as saved")
+					run("restore FILE --keyspaces config --as saved")
 					b.run("import consul/app/ " + b.exportAsOf(false, "saved"))
 				}
 				b.want("app/a=good:1 app/password=new:0")
@@ -312,15 +338,31 @@ func TestRepairOfCopyLeadsToSavedKeysOnly(t *testing.T) {
 	}
 }
 
-func TestOldExportFromBeforeMoveLeadsToStrongKeyspace(t *testing.T) {
+// An import of such a file under the prefix would put all of the strong keyspace there.
+func TestExportFromBeforeMoveLeadsToNoImportUnderPrefix(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
 		b := newConsulBed(t, bed, "host-1")
 		b.run("put config/native 1")
-		b.write("app/a=1:1")
-		file := b.exportAsOf(true, "--all")
+		b.write("secret=1:0")
+		file := b.exportAsOf(false, "--all")
 		b.move(true)
 		b.move(false)
-		b.run("import config --force "+file).expect(t, codeOK, "run 'meshkv import consul FILE'")
+		b.run("import config "+file).expect(t, codeOK, "run 'meshkv import consul FILE --dry-run'")
+		if res := b.run("import consul --dry-run " + file); strings.Contains(res.stderr, "consul/app/") {
+			t.Errorf("the dry run advises an import under the prefix: %s", res.stderr)
+		}
+	})
+}
+
+func TestImportUnderMovedPrefixOfAbsentKeyspaceLoadsServedKeys(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		old, b := newConsulBed(t, bed, "old"), &consulBed{testbed: bed, t: t, api: bed.newAgent("new").start().http}
+		old.write("app/a=1:0 secret=1:0")
+		old.move(true)
+		b.run("import consul/app/ " + old.exportAsOf(false, "--all"))
+		if keys := b.run("ls consul").stdout; !strings.Contains(keys, "app/a") || strings.Contains(keys, "secret") {
+			t.Errorf("the keys are %s, want only app/a", keys)
+		}
 	})
 }
 

@@ -41,7 +41,7 @@ func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input,
 		}
 		if fences.Protect(c.Prefix) { // elsewhere, version 0.5 accepts the command
 			return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("the file is an export of all of %s, and a prefix does not select keys, so nothing was changed; "+
-				"to load its keys, including those under %q, run 'meshkv import %[1]s FILE'", c.Name(), c.Prefix)}
+				"'meshkv import %[1]s FILE --dry-run' shows what an import of all its keys would overwrite", c.Name())}
 		}
 		c.Conn.Notef("warning: the file is an export of all of %s, and %q is prepended to each of its keys; a prefix does not select keys", c.Name(), c.Prefix)
 	}
@@ -61,8 +61,10 @@ func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input,
 // mountsOf returns the Consul prefixes that had, or may have, left the keyspace c when e was written.
 func (e *section) mountsOf(ctx context.Context, c *bulk.Target) ([]describe.Mount, error) {
 	switch {
-	case c.Strong == nil || e.header.Format == "" || consulmount.CheckPrefix(c.Prefix) != nil:
+	case e.header.Format == "" || consulmount.CheckPrefix(c.Prefix) != nil:
 		return nil, nil
+	case c.Strong == nil:
+		return e.header.Consul, nil
 	case e.header.Keyspace == c.Name():
 		possible, err := e.saved(c.Name()).PossibleMoves(ctx, c)
 		return slices.Concat(e.header.Consul, possible), err
