@@ -47,7 +47,12 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 	if wasMounted && then.Prefix == prefix {
 		return nil
 	}
-	mayHaveServed := false
+	return r.adoptEarlierKeys(ctx, f, prefix)
+}
+
+// adoptEarlierKeys adopts the keys that the file has for the served prefix in a strong keyspace, if any.
+func (r *Route) adoptEarlierKeys(ctx context.Context, f File, prefix string) error {
+	t, mayHaveServed, unreachable := r.target, false, false
 	for _, s := range f {
 		if s.Mode != client.StrongMode {
 			continue
@@ -62,18 +67,35 @@ func (r *Route) openEventual(ctx context.Context, f File, _ bool) error {
 			continue
 		}
 		switch mounted, err := isMounted(ctx, t.Conn, s, now); {
+		case !s.Selected && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoQuorum)):
+			unreachable = true
 		case err != nil:
 			return err
 		case mounted:
-			r.keepsUnsaved = slices.ContainsFunc(possible, func(m describe.Mount) bool { return consulmount.Overlaps(m.Prefix, prefix) })
+			r.unpruned = within(prefix, possible)
 			return r.adopt(f, s, now)
 		}
+	}
+	if unreachable {
+		r.unpruned = []string{""}
+		t.Conn.Notef("warning: %s: the file may have the Consul keys under %q in a strong keyspace, and this client cannot find out which without its servers, "+
+			"so it neither loads nor deletes any of those; repeat the command as an administrator, or when the servers are back", t.Name(), prefix)
 	}
 	if mayHaveServed && r.saved.Settings.Frozen {
 		t.Conn.Notef("warning: %s was frozen when the file was written; if the Consul prefix %q had moved back then, the file has only an old copy of its keys, and may bring back deleted ones",
 			t.Name(), prefix)
 	}
 	return nil
+}
+
+// within returns the prefixes of the mounts that overlap the served prefix, as its eventual keyspace names them.
+func within(served string, mounts []describe.Mount) (prefixes []string) {
+	for _, m := range mounts {
+		if consulmount.Overlaps(m.Prefix, served) {
+			prefixes = append(prefixes, m.Prefix[min(len(m.Prefix), len(served)):])
+		}
+	}
+	return prefixes
 }
 
 // possibleMovesOf is like [Saved.PossibleMoves]. If the command does not write the strong keyspace s,
@@ -100,11 +122,7 @@ func isMounted(ctx context.Context, c *bulk.Conn, s *Saved, m consulmount.Mount)
 		}
 	}
 	fences, err := fencesOf(ctx, c, s)
-	switch {
-	case !s.Selected && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoQuorum)):
-		c.Notef("warning: the servers of %s cannot be reached, so the command assumes that %s serves a prefix of keyspace %s", s.Name, m.Keyspace, consulmount.DefaultStrong)
-		return s.Name == consulmount.DefaultStrong, nil
-	case !errors.Is(err, client.ErrJoining) && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong)):
+	if !errors.Is(err, client.ErrJoining) && (errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrNeedsStrong)) {
 		return false, nil
 	}
 	return slices.ContainsFunc(fences, func(f bulk.Fence) bool { return f.Keyspace == m.Keyspace }), err
@@ -122,13 +140,19 @@ func (r *Route) warnOfUnserved(ctx context.Context, f File, m describe.Mount, na
 		return err
 	}
 	m.Strong = cmp.Or(m.Strong, "STRONG")
-	operand := display.ShellQuote(m.Strong + "/" + m.Prefix)
-	var advice string
+	load := "meshkv import " + display.ShellQuote(m.Strong+"/"+m.Prefix)
+	// An import would create an absent keyspace as eventual. If Open fails, so does the advised import.
+	if s, err := t.Conn.Open(ctx, m.Strong); err == nil && s.Absent {
+		load = fmt.Sprintf("meshkv keyspace create %s --mode strong && %s", m.Strong, load)
+	}
+	advice := "to overwrite Consul's keys with the saved ones, run "
 	switch {
 	case r.saved.ExportedAt.IsZero():
-		advice = fmt.Sprintf("to overwrite Consul's keys with the saved ones, run 'meshkv restore FILE --keyspaces %s --as NAME', and then 'meshkv export NAME > COPY && meshkv import %s COPY'", t.Name(), operand)
-	case named || strong == nil:
-		advice = fmt.Sprintf("to overwrite Consul's keys with the saved ones, run 'meshkv import %s FILE'", operand)
+		advice += fmt.Sprintf("'meshkv restore FILE --keyspaces %s --as NAME', then 'meshkv export NAME > COPY && %s COPY', and remove NAME", t.Name(), load)
+	case named:
+		advice += fmt.Sprintf("'%s FILE'", load)
+	case strong == nil:
+		advice += fmt.Sprintf("'%s FILE', but only if %s served them when the file was written", load, t.Name())
 	default: // only the route of the strong keyspace finds out which section has the keys
 		advice = fmt.Sprintf("to see what the file has for Consul's clients, run 'meshkv import %s FILE --dry-run'", m.Strong)
 	}
@@ -178,11 +202,7 @@ func (r *Route) adopt(f File, strong *Saved, now consulmount.Mount) error {
 	t := r.target
 	t.Conn.Notef("%s: includes the keys that were saved as %s/%s, because it serves that Consul prefix now", t.Name(), now.Strong, now.Prefix)
 	view, absent := f.view(strong, strong.moved())
-	for _, m := range absent {
-		if consulmount.Overlaps(m.Prefix, now.Prefix) { // strong's own route reports it
-			r.omitted = append(r.omitted, m.Prefix[min(len(m.Prefix), len(now.Prefix)):])
-		}
-	}
+	r.omitted = within(now.Prefix, absent) // strong's own route reports them
 	adopted := toEventual(view, now)
 	own := filter(r.want, isConsulKey)
 	r.want = union(adopted, r.want)

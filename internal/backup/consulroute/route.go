@@ -133,8 +133,8 @@ type Route struct {
 	omitted []string
 	// stale are the keys that stay as they are, because the file has only an old copy.
 	stale map[string]bool
-	// keepsUnsaved is true if no Consul key is deleted, because the file may have them in another keyspace.
-	keepsUnsaved bool
+	// unpruned are the prefixes under which no Consul key is deleted, because the file may have it elsewhere.
+	unpruned []string
 	// followed are the mounts to whose eventual keyspaces Run writes keys of the strong one.
 	followed []consulmount.Mount
 }
@@ -160,17 +160,16 @@ func (f File) Open(ctx context.Context, t *bulk.Target, s *Saved, dryRun bool) (
 // Run merges the saved keys into the keyspace with m. have yields its current keys.
 func (r *Route) Run(ctx context.Context, m *bulk.Merger, have Keys) error {
 	stays := func(k *bulk.KeyState) bool {
-		omitted := slices.ContainsFunc(r.omitted, func(prefix string) bool { return strings.HasPrefix(k.Key, prefix) })
-		return !omitted && !r.stale[k.Key] && !r.fences.Protect(k.Key)
+		return !isUnder(k.Key, r.omitted) && !r.stale[k.Key] && !r.fences.Protect(k.Key)
 	}
-	if r.keepsUnsaved {
-		have = withoutUnsaved(have, r.want)
+	if len(r.unpruned) > 0 {
+		have = withoutUnsaved(have, r.want, r.unpruned)
 	}
 	return m.Run(ctx, filter(have, stays), r.target.Storable(filter(r.want, stays)), r.saved.Count)
 }
 
 // Partial reports whether Run leaves out keys without counting them.
-func (r *Route) Partial() bool { return len(r.omitted)+len(r.stale) > 0 }
+func (r *Route) Partial() bool { return len(r.omitted)+len(r.stale)+len(r.unpruned) > 0 }
 
 // FollowOptions configure [Route.Follow].
 type FollowOptions struct {

@@ -2,6 +2,7 @@ package consulroute
 
 import (
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/meshkv/meshkv/client"
@@ -52,19 +53,25 @@ func union(winner, other Keys) Keys {
 	}
 }
 
-// withoutUnsaved yields the keys of have, except for the Consul keys that saved lacks.
-func withoutUnsaved(have, saved Keys) Keys {
+// withoutUnsaved yields the keys of have, except for the Consul keys under the prefixes that saved lacks.
+func withoutUnsaved(have, saved Keys, prefixes []string) Keys {
 	return func(yield func(bulk.KeyState, error) bool) {
 		for both, err := range bulk.Join(have, saved, func(k *bulk.KeyState) string { return k.Key }) {
-			if err != nil {
+			switch k := both[0]; {
+			case err != nil:
 				yield(bulk.KeyState{}, err)
 				return
-			}
-			if both[0] != nil && (both[1] != nil || !isConsulKey(both[0])) && !yield(*both[0], nil) {
+			case k == nil, both[1] == nil && isConsulKey(k) && isUnder(k.Key, prefixes):
+			case !yield(*k, nil):
 				return
 			}
 		}
 	}
+}
+
+// isUnder reports whether key has one of the prefixes.
+func isUnder(key string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
 
 // isConsulKey reports whether Consul's clients see a key of a mounted keyspace.

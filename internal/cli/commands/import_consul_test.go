@@ -165,7 +165,8 @@ func TestImportByRestrictedClientNeedsNoServer(t *testing.T) {
 		admin.run("put config/native 1")
 		file := admin.exportAsOf(false, "--all")
 		admin.move(true)
-		admin.run("put config/a bad")
+		admin.run("put config/a live")
+		admin.run("put config/native 2")
 		token := strings.TrimSpace(admin.run("token repairs -o raw --read * --write config").stdout)
 		agent := bed.newAgent("host-2", server.joinLine()).start()
 		restricted := &consulBed{testbed: bed, t: t, api: "https://" + agent.http, env: map[string]string{accessTokenEnv: token}}
@@ -173,8 +174,8 @@ func TestImportByRestrictedClientNeedsNoServer(t *testing.T) {
 		admin.now()
 		server.kill()
 		admin.now()
-		restricted.run("import config "+file).expect(t, codeOK, "assumes that config serves a prefix of keyspace consul")
-		restricted.run("get config/a").expect(t, codeOK, "saved")
+		restricted.run("import config --prune "+file).expect(t, codeOK, "1 put, 0 deleted", "when the servers are back")
+		restricted.run("get config/a").expect(t, codeOK, "live")
 	})
 }
 
@@ -190,6 +191,21 @@ func TestPruneByOldExportKeepsPrefixInAnotherKeyspace(t *testing.T) {
 		b.write("app/a=live:0 app/native=bad:0")
 		b.run("import --all --prune --force "+file).expect(t, codeOK, `skipped the keys under "app/"`)
 		b.want("app/a=live:0 app/native=1:0 other=1:0")
+	})
+}
+
+func TestPruneByOldExportKeepsOnlyNestedPrefix(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.run("put newer/native 1")
+		b.write("app/a=1:0 app/db/k=1:0")
+		b.run("keyspace set config --consul-prefix app/db/")
+		file := b.exportAsOf(true, "--all")
+		b.move(false)
+		b.run("keyspace set newer --consul-prefix app/")
+		b.write("app/junk=1:0")
+		b.run("import --all --prune --force " + file)
+		b.want("app/a=1:0 app/db/k=1:0 app/native=1:0")
 	})
 }
 
@@ -294,7 +310,7 @@ func TestImportIntoFrozenCopyLeadsToConsulKeys(t *testing.T) {
 func TestRepairOfCopyLeadsToSavedKeysOnly(t *testing.T) {
 	for _, c := range []struct{ save, repair, advice, follow string }{
 		{"backup FILE", "restore FILE --keyspaces config --wins missing",
-			"'meshkv restore FILE --keyspaces config --as NAME', and then 'meshkv export NAME > COPY && meshkv import consul/app/ COPY'", ""},
+			"'meshkv restore FILE --keyspaces config --as NAME', then 'meshkv export NAME > COPY && meshkv import consul/app/ COPY'", ""},
 		{"config", "import config FILE --force", "run 'meshkv import consul/app/ FILE'", "import consul/app/ FILE --force"},
 		{"--all", "import config FILE --force", "run 'meshkv import consul FILE --dry-run'", "import consul/app/ FILE --force"},
 	} {
@@ -354,15 +370,32 @@ func TestExportFromBeforeMoveLeadsToNoImportUnderPrefix(t *testing.T) {
 	})
 }
 
-func TestImportUnderMovedPrefixOfAbsentKeyspaceLoadsServedKeys(t *testing.T) {
+func TestImportBeforeFirstConsulEndpointLeadsToStrongKeyspace(t *testing.T) {
 	runTestbed(t, func(t *testing.T, bed *testbed) {
-		old, b := newConsulBed(t, bed, "old"), &consulBed{testbed: bed, t: t, api: bed.newAgent("new").start().http}
-		old.write("app/a=1:0 secret=1:0")
+		old := newConsulBed(t, bed, "old")
+		old.write("app/a=1:1 secret=1:0")
 		old.move(true)
-		b.run("import consul/app/ " + old.exportAsOf(false, "--all"))
-		if keys := b.run("ls consul").stdout; !strings.Contains(keys, "app/a") || strings.Contains(keys, "secret") {
-			t.Errorf("the keys are %s, want only app/a", keys)
-		}
+		old.run("counter add config/hits 1")
+		file := old.exportAsOf(false, "--all")
+		agent := bed.newAgent("new").withFlags("--server", "--bootstrap-servers", "new").start()
+		b := &consulBed{testbed: bed, t: t, api: agent.http}
+		b.run("import consul/app/ --dry-run "+file).expect(t, codeOK, "1 would be put", "come from the saved keyspace config")
+		b.run("import config "+file).expect(t, codeOK, "'meshkv keyspace create consul --mode strong && meshkv import consul/app/ FILE'")
+		b.run("keyspace create consul --mode strong")
+		b.run("import consul/app/ " + file)
+		agent.stop()
+		agent.startWithConsul().want("app/a=1:1")
+	})
+}
+
+func TestImportUnderPrefixOfOnlyDataTypesChangesNothing(t *testing.T) {
+	runTestbed(t, func(t *testing.T, bed *testbed) {
+		b := newConsulBed(t, bed, "host-1")
+		b.write("other=1:0")
+		b.move(true)
+		b.run("counter add config/hits 1")
+		bed.meshkv("import", "consul/app/", b.exportAsOf(false, "config"), "--addr", b.api).expect(t, codeError, "contains no keys")
+		b.want("other=1:0")
 	})
 }
 

@@ -73,7 +73,7 @@ func (e *section) withKeyPrefix(prefix string, onlyConsul bool) (*importFile, er
 	}
 	return spoolImport(func(w io.Writer) error {
 		return e.eachChange(func(line int, p bulk.KeyChange) error {
-			if p.Key == consulmount.FlagsKey || p.Key == consulmount.CopiesKey || onlyConsul && consulmount.IsForeign(p.Key) {
+			if p.Key == consulmount.FlagsKey || p.Key == consulmount.CopiesKey || onlyConsul && (p.Verb != client.VerbPut || consulmount.IsForeign(p.Key)) {
 				return nil
 			}
 			if p.Verb == client.VerbPut && p.Flags == 0 {

@@ -41,7 +41,7 @@ func (e *section) withPrefix(ctx context.Context, c *bulk.Target, in bulk.Input,
 		}
 		if fences.Protect(c.Prefix) { // elsewhere, version 0.5 accepts the command
 			return &usererr.Error{Cause: client.ErrConflict, Text: fmt.Sprintf("the file is an export of all of %s, and a prefix does not select keys, so nothing was changed; "+
-				"'meshkv import %[1]s FILE --dry-run' shows what an import of all its keys would overwrite", c.Name())}
+				"'meshkv import %[1]s FILE --dry-run' counts the keys that an import of all of it would write", c.Name())}
 		}
 		c.Conn.Notef("warning: the file is an export of all of %s, and %q is prepended to each of its keys; a prefix does not select keys", c.Name(), c.Prefix)
 	}
