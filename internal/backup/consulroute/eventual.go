@@ -68,6 +68,9 @@ func (r *Route) adoptEarlierKeys(ctx context.Context, f File, prefix string) err
 		}
 		switch mounted, err := isMounted(ctx, t.Conn, s, now); {
 		case !s.Selected && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrNoQuorum)):
+			if r.saved.Settings.Frozen { // its own keys may be an old copy
+				return err
+			}
 			unreachable = true
 		case err != nil:
 			return err

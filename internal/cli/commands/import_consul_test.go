@@ -165,6 +165,9 @@ func TestImportByRestrictedClientNeedsNoServer(t *testing.T) {
 		admin.run("put config/native 1")
 		file := admin.exportAsOf(false, "--all")
 		admin.move(true)
+		admin.move(false)
+		frozenCopy := admin.exportAsOf(false, "--all")
+		admin.move(true)
 		admin.run("put config/a live")
 		admin.run("put config/native 2")
 		token := strings.TrimSpace(admin.run("token repairs -o raw --read * --write config").stdout)
@@ -175,6 +178,7 @@ func TestImportByRestrictedClientNeedsNoServer(t *testing.T) {
 		server.kill()
 		admin.now()
 		restricted.run("import config --prune "+file).expect(t, codeOK, "1 put, 0 deleted", "when the servers are back")
+		bed.command("import", "config", frozenCopy, "--addr", restricted.api).withEnv(restricted.env).run().expect(t, codeUnavailable, "not reachable")
 		restricted.run("get config/a").expect(t, codeOK, "live")
 	})
 }
